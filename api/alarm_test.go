@@ -20,7 +20,7 @@ import (
 // fakeGuard returns preset errors, and records the calls that it receives.
 type fakeGuard struct {
 	change, grow error
-	asked        int
+	requested    int
 	cleared      int
 }
 
@@ -28,7 +28,7 @@ func (g *fakeGuard) Change() error { return g.change }
 func (g *fakeGuard) Cleared()      { g.cleared++ }
 func (g *fakeGuard) Quota() int64  { return 12345 }
 func (g *fakeGuard) Grow(_ context.Context, bytes int) error {
-	g.asked += bytes
+	g.requested += bytes
 	return g.grow
 }
 
@@ -63,7 +63,7 @@ func TestAlarmsRejectWritesButNotReads(t *testing.T) {
 	}
 	_, err := f.client.Put(ctx, "k", "v")
 	require.NoError(t, err)
-	require.Positive(t, g.asked)
+	require.Positive(t, g.requested)
 	require.Empty(t, refused())
 	g.grow = rpctypes.ErrGRPCNoSpace
 	require.Equal(t, map[string]codes.Code{"put": codes.ResourceExhausted, "txn put": codes.ResourceExhausted,

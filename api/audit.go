@@ -155,7 +155,7 @@ func (a *auditor) record(ctx context.Context, method string, caller remote.Calle
 	if line.Omit {
 		return
 	}
-	audit.Log(ctx, a.log, audit.Entry{
+	audit.LogAudit(ctx, a.log, audit.AuditEntry{
 		Action: method[strings.LastIndexByte(method, '.')+1:], Target: line.Target, Result: status.Code(err), Caller: caller, Tenant: line.Tenant,
 		Permission: audit.Permission(req),
 	})

@@ -33,11 +33,12 @@ func (u *revocableUsers) Auth() *authstate.State { return u.current.Load() }
 
 func (u *revocableUsers) Current(ctx context.Context) (ownership.Grant, error) {
 	for u.cut.Load() {
-		if time.Sleep(10 * time.Millisecond); ctx.Err() != nil {
+		time.Sleep(10 * time.Millisecond)
+		if ctx.Err() != nil {
 			return ownership.Grant{}, ctx.Err()
 		}
 	}
-	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.Auth().Version()}}, nil
+	return ownership.Grant{First: 1, Reading: ownership.Reading{AuthVersion: u.Auth().Version()}}, nil
 }
 
 // partitioned is a test member that cannot reach the sequencer. Its ctx carries the token of the

@@ -137,7 +137,7 @@ func TestStatusAndDeletesSucceedWhenTrafficLimitIsExhausted(t *testing.T) {
 		del := []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("k")}}}}
 		get := []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k")}}}}
 		deleteAndRead := func(bytes int) error {
-			bill, err := b.admit.Limit(t.Context(), &pb.TxnRequest{Success: del, Failure: get}, 0, limit.Patience)
+			bill, err := b.admit.Limit(t.Context(), &pb.TxnRequest{Success: del, Failure: get}, 0, limit.QueueTimeout)
 			bill.Read(bytes)
 			return err
 		}
@@ -147,7 +147,7 @@ func TestStatusAndDeletesSucceedWhenTrafficLimitIsExhausted(t *testing.T) {
 		require.NoError(t, call(pb.Maintenance_Status_FullMethodName))
 		require.NoError(t, deleteAndRead(10<<20), "a deletion passes an exhausted limit")
 		require.ErrorContains(t, deleteAndRead(0), "too many requests", "but cannot be used to read without bounds")
-		_, err := b.admit.Limit(t.Context(), &pb.TxnRequest{Success: del}, 0, limit.Patience)
+		_, err := b.admit.Limit(t.Context(), &pb.TxnRequest{Success: del}, 0, limit.QueueTimeout)
 		require.NoError(t, err)
 	})
 }

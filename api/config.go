@@ -71,8 +71,8 @@ type Cluster interface {
 	Current(ctx context.Context) (ownership.Grant, error)
 	// MoveSequencer transfers leadership from this member to another, and waits for the transfer.
 	MoveSequencer(ctx context.Context, to uint64) error
-	// StandingAlarms returns the active alarms. The caller must not modify them.
-	StandingAlarms() []*kvdpb.Alarm
+	// ActiveAlarms returns the active alarms. The caller must not modify them.
+	ActiveAlarms() []*kvdpb.Alarm
 	RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error
 	ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error
 	// Downgrade returns the target version of a requested downgrade.

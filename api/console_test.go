@@ -23,7 +23,7 @@ func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
 			c.Gateway = row.gateway
 			c.add(webconsole.New(row.console, row.gateway))
 		})
-		code, body := f.ask(http.MethodGet, "/console/", "")
+		code, body := f.request(http.MethodGet, "/console/", "")
 		require.Equal(t, row.code, code, row)
 		require.Contains(t, body, row.text)
 		http.DefaultClient.CloseIdleConnections()

@@ -18,11 +18,11 @@ func TestHealthFailsIfAnyShardHasNoOwner(t *testing.T) {
 		c.Health = fakeMember{shardsErr: errors.New("shard 7 has no owner")}
 	})
 	defer http.DefaultClient.CloseIdleConnections()
-	code, body := f.ask(http.MethodGet, "/health", "")
+	code, body := f.request(http.MethodGet, "/health", "")
 	require.Equal(t, 503, code)
 	require.Contains(t, body, "shard 7 has no owner")
 	for _, path := range []string{"/health?serializable=true", "/readyz"} {
-		code, _ = f.ask(http.MethodGet, path, "")
+		code, _ = f.request(http.MethodGet, path, "")
 		require.Equal(t, 200, code, "%s: no other member would serve the shard either", path)
 	}
 }
@@ -46,7 +46,7 @@ func TestUnreachableShardOwnerEndsWatchesAndFailsHealthChecks(t *testing.T) {
 	}
 	pages := func(want int) {
 		for _, path := range []string{"/health", "/readyz"} {
-			code, _ := f.ask(http.MethodGet, path, "")
+			code, _ := f.request(http.MethodGet, path, "")
 			require.Equal(t, want, code, path)
 		}
 	}

@@ -231,7 +231,7 @@ func (c *fakeCluster) MoveSequencer(_ context.Context, to uint64) error {
 	return nil
 }
 
-func (c *fakeCluster) StandingAlarms() []*kvdpb.Alarm {
+func (c *fakeCluster) ActiveAlarms() []*kvdpb.Alarm {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.alarms
@@ -307,32 +307,32 @@ func (m *fakeMembership) PromoteMember(_ context.Context, id uint64) ([]*kvdpb.M
 
 // fakeOperations records the last requested operation, and returns err.
 type fakeOperations struct {
-	asked string
-	err   error
+	requested string
+	err       error
 }
 
 func (o *fakeOperations) Transfer(_ context.Context, shard, member uint64) error {
-	o.asked = fmt.Sprint("transfer ", shard, " to ", member)
+	o.requested = fmt.Sprint("transfer ", shard, " to ", member)
 	return o.err
 }
 
 func (o *fakeOperations) Move(_ context.Context, shard, from, to uint64, wait bool) (uint64, error) {
-	o.asked = fmt.Sprint("move ", shard, " from ", from, " to ", to, " ", wait)
+	o.requested = fmt.Sprint("move ", shard, " from ", from, " to ", to, " ", wait)
 	return 9, o.err
 }
 
 func (o *fakeOperations) Merge(_ context.Context, shard, right uint64, wait bool) (uint64, error) {
-	o.asked = fmt.Sprint("merge ", shard, " with ", right, " ", wait)
+	o.requested = fmt.Sprint("merge ", shard, " with ", right, " ", wait)
 	return 5, o.err
 }
 
 func (o *fakeOperations) Rebuild(_ context.Context, shard, member uint64, wait bool) (uint64, uint64, error) {
-	o.asked = fmt.Sprint("rebuild ", shard, " on ", member, " ", wait)
+	o.requested = fmt.Sprint("rebuild ", shard, " on ", member, " ", wait)
 	return 6, 10, o.err
 }
 
 func (o *fakeOperations) Cancel(_ context.Context, shard uint64) (string, error) {
-	o.asked = fmt.Sprint("cancel ", shard)
+	o.requested = fmt.Sprint("cancel ", shard)
 	return "a move", o.err
 }
 
@@ -345,7 +345,7 @@ func (o *fakeOperations) Rebalance(context.Context) ([]string, error) {
 }
 
 func (o *fakeOperations) MoveLeader(_ context.Context, to uint64) error {
-	o.asked = fmt.Sprint("lead ", to)
+	o.requested = fmt.Sprint("lead ", to)
 	return o.err
 }
 
@@ -374,7 +374,7 @@ func (emptyMap) Overlapping(keyspace.Span) []*kvdpb.Descriptor { return nil }
 func newHub(t testing.TB, revisions watch.Revisions) *watch.Hub {
 	no := func(uint64) bool { return false }
 	hub := watch.NewHub(watch.Config{
-		MemberID: 5, Stores: noStores{}, Resolver: noResolver{}, Revisions: revisions, Leaves: no, Fenced: no,
+		MemberID: 5, Stores: noStores{}, Resolver: noResolver{}, Revisions: revisions, Leaves: no, Quarantined: no,
 		Map: func() watch.RangeMap { return emptyMap{} }, Owner: func(uint64) uint64 { return 0 },
 		AwaitTurn: (*admission.Tenant)(nil).AwaitStreamRead,
 	})
@@ -487,7 +487,7 @@ func newFixtureStartedBy(t testing.TB, edit func(*Config), start func(*Server) e
 		Usage: usage.New(usage.Config{Member: 5}), Logger: zap.NewNop(),
 		CertificateNames: never, Removed: never, Level: func() version.Level { return version.Level10 },
 		Tenancy: Tenancy{
-			Room: memlimit.New(0), CheckAuthDisable: func() error { return nil }, CheckRequest: func(context.Context, any) error { return nil },
+			Responses: memlimit.New(0), CheckAuthDisable: func() error { return nil }, CheckRequest: func(context.Context, any) error { return nil },
 		},
 		Ports:           []Port{{Listener: l, GRPC: true, HTTP: true}},
 		ElectionTimeout: 20 * time.Millisecond, RequestTimeout: time.Minute,

@@ -77,7 +77,7 @@ func TestRegisteredFeatureIsServedAndItsWorkersRun(t *testing.T) {
 		"/metrics":        "kvd_example_calls_total 2\n",
 		"/readyz/example": io.ErrNoProgress.Error(),
 	} {
-		_, body := f.ask(http.MethodGet, path, "")
+		_, body := f.request(http.MethodGet, path, "")
 		require.Contains(t, body, want)
 	}
 	for _, path := range []string{"/example", "/v3/fitness/check"} {

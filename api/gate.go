@@ -301,7 +301,8 @@ func (g *gate) checkLeader(minAge time.Duration, log *zap.Logger) {
 	}
 	g.checks.last = time.Now()
 	if g.cluster.SequencerMember() != 0 {
-		if g.checks.leaderless = 0; g.setLost(false) {
+		g.checks.leaderless = 0
+		if g.setLost(false) {
 			log.Info("the cluster has a leader again")
 		}
 		return

@@ -19,7 +19,7 @@ func TestJSONGatewayServesShardAdminMethods(t *testing.T) {
 	code, body, _ := f.post("/v3/shardadmin/transfer", `{"id":"4","member_id":"6","unknown":1}`)
 	require.Equal(t, 200, code, body)
 	require.JSONEq(t, `{"owner_member_id":"6"}`, body)
-	require.Equal(t, "transfer 4 to 6", f.operations.asked)
+	require.Equal(t, "transfer 4 to 6", f.operations.requested)
 	code, body, _ = f.post("/v3/shardadmin/changesetting", `{"name":"replicas","value":"5"}`)
 	require.Equal(t, 200, code, body)
 	require.Contains(t, body, `"set":true`)
@@ -34,7 +34,7 @@ func TestJSONGatewayServesShardAdminMethods(t *testing.T) {
 	require.Equal(t, http.StatusBadRequest, code)
 	code, _, _ = f.post("/v3/shardadmin/nothing", `{}`)
 	require.Equal(t, http.StatusNotFound, code)
-	code, _ = f.ask(http.MethodGet, "/v3/shardadmin/list", "")
+	code, _ = f.request(http.MethodGet, "/v3/shardadmin/list", "")
 	require.Equal(t, http.StatusNotImplemented, code, "as for etcd's calls")
 
 	// Every unary method has a route.

@@ -92,7 +92,7 @@ func isHealthProbe(req any) bool {
 
 // alarmReason names the first alarm that is not excluded.
 func (s *Server) alarmReason(excluded []string) string {
-	for _, alarm := range AlarmMembers(s.cfg.Cluster.StandingAlarms()) {
+	for _, alarm := range AlarmMembers(s.cfg.Cluster.ActiveAlarms()) {
 		name := alarm.Alarm.String()
 		if slices.Contains(excluded, name) {
 			continue
@@ -164,7 +164,7 @@ func (s *Server) readyCheck(serializable bool) feature.Check {
 }
 
 func (s *Server) corruptionCheck(context.Context) error {
-	for _, alarm := range AlarmMembers(s.cfg.Cluster.StandingAlarms()) {
+	for _, alarm := range AlarmMembers(s.cfg.Cluster.ActiveAlarms()) {
 		if alarm.Alarm == pb.AlarmType_CORRUPT {
 			return fmt.Errorf("alarm activated: %s", alarm.Alarm)
 		}

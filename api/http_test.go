@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ask sends a plain HTTP request to the server, and returns the status code and the body.
-func (f *fixture) ask(method, path, body string) (int, string) {
+// request sends a plain HTTP request to the server, and returns the status code and the body.
+func (f *fixture) request(method, path, body string) (int, string) {
 	f.t.Helper()
 	req, err := http.NewRequest(method, "http://"+f.addr+path, strings.NewReader(body))
 	require.NoError(f.t, err)
@@ -61,11 +61,11 @@ func TestActiveAlarmsFailHealthChecksUnlessExcluded(t *testing.T) {
 		for _, a := range row.alarms {
 			require.NoError(t, f.cluster.RaiseAlarm(t.Context(), &kvdpb.Alarm{Member: 5, Type: alarmTypes[a]}))
 		}
-		code, body := f.ask(http.MethodGet, row.path, "")
+		code, body := f.request(http.MethodGet, row.path, "")
 		require.Equal(t, row.code, code, row)
 		require.Equal(t, row.body, body, row)
 	}
-	code, body := f.ask(http.MethodGet, "/metrics", "")
+	code, body := f.request(http.MethodGet, "/metrics", "")
 	require.Equal(t, 200, code)
 	for _, line := range []string{
 		"etcd_server_health_success 3", "etcd_server_health_failures 4",
@@ -79,10 +79,10 @@ func TestActiveAlarmsFailHealthChecksUnlessExcluded(t *testing.T) {
 func TestReadyzFailsOnLearners(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Member = 6 })
 	defer http.DefaultClient.CloseIdleConnections()
-	code, body := f.ask(http.MethodGet, "/readyz?verbose", "")
+	code, body := f.request(http.MethodGet, "/readyz?verbose", "")
 	require.Equal(t, 503, code)
 	require.Contains(t, body, "[-]non_learner failed: not supported for learner\n[+]serializable_read ok\n")
-	code, _ = f.ask(http.MethodGet, "/livez", "")
+	code, _ = f.request(http.MethodGet, "/livez", "")
 	require.Equal(t, 200, code)
 }
 
@@ -94,16 +94,16 @@ func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": func(context.Context) error { return stuck }}})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
-	code, body := f.ask(http.MethodGet, "/readyz", "")
+	code, body := f.request(http.MethodGet, "/readyz", "")
 	require.Equal(t, 503, code)
 	require.Contains(t, body, "[-]caught_up failed: the replica of shard 7 has not caught up")
-	code, _ = f.ask(http.MethodGet, "/readyz?exclude=caught_up", "")
+	code, _ = f.request(http.MethodGet, "/readyz?exclude=caught_up", "")
 	require.Equal(t, 200, code)
 	f.router.err = rpctypes.ErrGRPCTimeout
-	code, _ = f.ask(http.MethodGet, "/livez", "")
+	code, _ = f.request(http.MethodGet, "/livez", "")
 	require.Equal(t, 200, code, "others are no reason to end this process")
 	stuck = errors.New("writing the raft log has not got on for 2m0s")
-	code, body = f.ask(http.MethodGet, "/livez", "")
+	code, body = f.request(http.MethodGet, "/livez", "")
 	require.Equal(t, 503, code)
 	require.Contains(t, body, "[-]progress failed: writing the raft log")
 }
@@ -116,18 +116,18 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 		withDebug(c, diagnosticsservice.DebugConfig{Level: &level})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
-	code, body := f.ask(http.MethodGet, "/config/local/log", "")
+	code, body := f.request(http.MethodGet, "/config/local/log", "")
 	require.Equal(t, 200, code)
 	require.JSONEq(t, `{"level":"info"}`, body)
-	code, body = f.ask(http.MethodPut, "/config/local/log", `{"Level":"DEBUG"}`)
+	code, body = f.request(http.MethodPut, "/config/local/log", `{"Level":"DEBUG"}`)
 	require.Equal(t, 200, code, body)
 	require.Equal(t, zap.DebugLevel, level.Level())
 	require.Equal(t, 1, logs.FilterMessage("changed the log level").Len())
 	for _, bad := range []string{`{"level":"loud"}`, "", strings.Repeat("x", 2*1<<10)} {
-		code, _ = f.ask(http.MethodPut, "/config/local/log", bad)
+		code, _ = f.request(http.MethodPut, "/config/local/log", bad)
 		require.Equal(t, 400, code, bad)
 	}
-	code, _ = f.ask(http.MethodDelete, "/config/local/log", "")
+	code, _ = f.request(http.MethodDelete, "/config/local/log", "")
 	require.Equal(t, 405, code)
 	require.Equal(t, zap.DebugLevel, level.Level())
 }
@@ -140,13 +140,13 @@ func TestDebugTraceEndpointsAreServedOnlyWhenEnabled(t *testing.T) {
 			want = 200
 		}
 		for _, path := range []string{"/debug/requests", "/debug/events"} {
-			code, _ := f.ask(http.MethodGet, path, "")
+			code, _ := f.request(http.MethodGet, path, "")
 			require.Equal(t, want, code, path)
 		}
-		code, body := f.ask(http.MethodGet, "/debug/vars", "")
+		code, body := f.request(http.MethodGet, "/debug/vars", "")
 		require.Equal(t, 200, code)
 		require.Contains(t, body, `"memstats"`)
-		code, _ = f.ask(http.MethodGet, "/debug/pprof/", "")
+		code, _ = f.request(http.MethodGet, "/debug/pprof/", "")
 		require.Equal(t, 404, code)
 		http.DefaultClient.CloseIdleConnections()
 	}

@@ -120,7 +120,8 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	defer r.End()
 	var res router.Response
 	err := s.admit.RunKV(ctx, m, func(ctx context.Context) error { return s.do(ctx, r, m, raw, &res) })
-	if by.limited = r.Throttled; err != nil {
+	by.limited = r.Throttled
+	if err != nil {
 		return err
 	}
 	if r.Response != nil {

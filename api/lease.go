@@ -39,7 +39,7 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 	if err := s.guard.Grow(ctx, leaseBytes); err != nil {
 		return nil, err
 	}
-	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
+	if _, err := s.admit.Limit(ctx, req, 0, limit.QueueTimeout); err != nil {
 		return nil, err
 	}
 	write := s.writes.Begin()
@@ -69,7 +69,7 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 // LeaseTimeToLive implements pb.LeaseServer. As in etcd, a lease that does not exist has a TTL of
 // -1.
 func (s *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
+	if _, err := s.admit.Limit(ctx, req, 0, limit.QueueTimeout); err != nil {
 		return nil, err
 	}
 	l, err := s.leases.Describe(ctx, req.ID)
@@ -90,7 +90,7 @@ func (s *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 
 // LeaseLeases implements pb.LeaseServer.
 func (s *leaseServer) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
+	if _, err := s.admit.Limit(ctx, req, 0, limit.QueueTimeout); err != nil {
 		return nil, err
 	}
 	turn, err := s.admit.Tenant.Await(ctx, admission.Scan, 1)

@@ -138,7 +138,7 @@ func TestTxnOperationsCountAgainstRateLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := limit.New()
 			l.Set([]*kvdpb.Limit{{Name: "a", Prefix: []byte("a/"), Requests: 1000, Writes: 1000, Bytes: 1000}}, 1)
-			_, err := (&admission.Control{Limiter: l}).Limit(t.Context(), c.txn, 0, limit.Patience)
+			_, err := (&admission.Control{Limiter: l}).Limit(t.Context(), c.txn, 0, limit.QueueTimeout)
 			require.NoError(t, err)
 			for i, use := range l.States()[0].Uses {
 				require.Equal(t, c.used[i], use.Used, use.Measure)

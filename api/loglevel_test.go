@@ -51,7 +51,7 @@ func (f *fakeUsers) Current(ctx context.Context) (ownership.Grant, error) {
 		<-ctx.Done()
 		return ownership.Grant{}, ctx.Err()
 	}
-	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: f.state.Version()}}, nil
+	return ownership.Grant{First: 1, Reading: ownership.Reading{AuthVersion: f.state.Version()}}, nil
 }
 
 func (f *fakeUsers) Barrier(context.Context) error { return nil }
@@ -91,7 +91,7 @@ func TestOnlyRootChangesTheLogLevel(t *testing.T) {
 	require.Equal(t, 401, put("wrong.1", "fatal"))
 	require.Equal(t, 403, put(token("alice"), "fatal"))
 	require.Equal(t, zap.InfoLevel, level.Level())
-	code, body := f.ask(http.MethodGet, "/config/local/log", "")
+	code, body := f.request(http.MethodGet, "/config/local/log", "")
 	require.Equal(t, 200, code, body)
 	require.Equal(t, 200, put(token("root"), "warn"))
 	require.Equal(t, 200, put("Bearer "+token("root"), "debug"))

@@ -59,7 +59,7 @@ func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 	if st.Lag != "" {
 		resp.Errors = append(resp.Errors, st.Lag)
 	}
-	for _, a := range AlarmMembers(s.cluster.StandingAlarms()) {
+	for _, a := range AlarmMembers(s.cluster.ActiveAlarms()) {
 		resp.Errors = append(resp.Errors, a.String())
 	}
 	return resp, nil
@@ -137,7 +137,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, req *pb.AlarmRequest) (*p
 		if err = s.cluster.Barrier(wait); err != nil {
 			break
 		}
-		for _, m := range AlarmMembers(s.cluster.StandingAlarms()) {
+		for _, m := range AlarmMembers(s.cluster.ActiveAlarms()) {
 			if req.Alarm == pb.AlarmType_NONE || req.Alarm == m.Alarm {
 				resp.Alarms = append(resp.Alarms, m)
 			}
@@ -168,7 +168,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, req *pb.AlarmRequest) (*p
 
 func (s *maintenanceServer) isActive(alarm *kvdpb.Alarm) bool {
 	same := func(a *kvdpb.Alarm) bool { return a.Member == alarm.Member && a.Type == alarm.Type }
-	return slices.ContainsFunc(s.cluster.StandingAlarms(), same)
+	return slices.ContainsFunc(s.cluster.ActiveAlarms(), same)
 }
 
 // clusterError converts the error of a cluster change to the code and text that etcd's clients

@@ -269,7 +269,8 @@ func (c *unaryCall) decode(req any) error {
 		return c.ReserveBody(c.ctx, 2*size, nil)
 	}
 	c.Body.Release()
-	if c.Body = nil; size <= smallBytes {
+	c.Body = nil
+	if size <= smallBytes {
 		return nil
 	}
 	return c.Charge(c.ctx, 2*size, memlimit.ForCall)
@@ -296,8 +297,9 @@ func (c *unaryCall) respond(resp any) any {
 		size = conn.untracked.Swap(0)
 	}
 	a := c.Response
-	if c.Response = nil; a == nil {
-		a = c.Responses.Answer()
+	c.Response = nil
+	if a == nil {
+		a = c.Responses.NewReservation()
 	}
 	a.Resize(size * copiesOf(c.ctx))
 	tracked := &codec.Tracked{Message: resp}
@@ -331,7 +333,8 @@ type backlog struct {
 
 // received records bytes that were read from the connection.
 func (b *backlog) received(bytes int) {
-	if b.unread.Add(int64(bytes)); b.active.Load() {
+	b.unread.Add(int64(bytes))
+	if b.active.Load() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.settleLocked()

@@ -61,7 +61,8 @@ func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing
 					defer account.Add(-callBytes)
 					ctx, leave := b.join(ctx, account)
 					defer leave()
-					if <-ctx.Done(); context.Cause(ctx) == memlimit.ErrExhausted {
+					<-ctx.Done()
+					if context.Cause(ctx) == memlimit.ErrExhausted {
 						rejected.Add(1)
 					}
 				}()
@@ -85,7 +86,7 @@ func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing
 func TestLeaseTimeToLiveSucceedsWhenResponseMemoryIsFull(t *testing.T) {
 	f, _, conn := smallTenant(t, nil)
 	for {
-		a, ok := f.server.room.Reserve(listBytes, nil)
+		a, ok := f.server.responses.Reserve(listBytes, nil)
 		if !ok {
 			break
 		}

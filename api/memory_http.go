@@ -59,11 +59,11 @@ type httpCall struct {
 	sender *memlimit.Sender
 	// response is the memory reservation of a large response that passes through the JSON gateway,
 	// or nil. It is released when the HTTP request ends.
-	response atomic.Pointer[memlimit.Answer]
+	response atomic.Pointer[memlimit.Reservation]
 	written  atomic.Int64
 	// reserved is the memory reservation for a large request body and for the gRPC request that is
 	// built from it, or nil.
-	reserved *memlimit.Answer
+	reserved *memlimit.Reservation
 	// turn is the concurrency slot that the JSON gateway holds while it parses a large request or
 	// encodes a large response.
 	turn atomic.Pointer[admission.Turn]
@@ -140,7 +140,8 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 // until the JSON gateway has parsed the request, or begins to write the response.
 func (c *httpCall) keepTurn(r *admission.Request) {
 	c.turn.Swap(r.Turn).Release()
-	if r.Turn = nil; c.ctx.Err() != nil {
+	r.Turn = nil
+	if c.ctx.Err() != nil {
 		c.endTurn()
 	}
 }
@@ -323,7 +324,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 // bufferBody reads up to limit bytes of a request's body into pooled memory, and returns their
 // number. r.Body still returns the whole body afterward. The HTTP server closes the original body.
 func bufferBody(r *http.Request, limit int64) (int64, error) {
-	start, err := mem.ReadAll(io.LimitReader(r.Body, limit), buffers.Pool)
+	start, err := mem.ReadAll(io.LimitReader(r.Body, limit), buffers.BufferPool)
 	defer start.Free() // the reader below has its own references
 	if err != nil {
 		return 0, status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)

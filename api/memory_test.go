@@ -37,7 +37,7 @@ func smallTenant(t *testing.T, edit func(*Config)) (*fixture, *memlimit.Budget, 
 	f := newFixture(t, func(c *Config) {
 		withMemory(c, budget)
 		withConsole(c)
-		c.Tenancy.Room = memlimit.New(128 << 20)
+		c.Tenancy.Responses = memlimit.New(128 << 20)
 		if edit != nil {
 			edit(c)
 		}
@@ -153,12 +153,14 @@ func (endlessStream) RangeStream(_ context.Context, _ *pb.RangeRequest, send fun
 }
 
 func TestStalledRangeStreamsStayWithinResponseMemoryBudget(t *testing.T) {
-	f, _, conn := smallTenant(t, func(c *Config) { c.Router, c.Tenancy.Room = endlessStream{c.Router.(*fakeRouter)}, memlimit.New(8<<20) })
+	f, _, conn := smallTenant(t, func(c *Config) {
+		c.Router, c.Tenancy.Responses = endlessStream{c.Router.(*fakeRouter)}, memlimit.New(8<<20)
+	})
 	for range 20 {
 		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return f.server.room.Stats().Waiting >= 12 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return f.server.responses.Stats().Waiting >= 12 }, time.Minute, time.Millisecond)
 	require.LessOrEqual(t, f.server.ResponseBytes(), int64(12<<20))
 	require.NoError(t, conn.Close())
 	f.awaitMemory("all memory is released", isZero)
@@ -168,17 +170,19 @@ func TestStalledRangeStreamsStayWithinResponseMemoryBudget(t *testing.T) {
 func TestRangeStreamsOfLargeValuesFitIntoTheResponseMemory(t *testing.T) {
 	const streams, streamBytes, roomBytes, exemptBytes = 40, 3 * (2 << 20), 48 << 20, 4 << 20
 	f, _, conn := smallTenant(t, func(c *Config) {
-		c.Router, c.Tenancy.Room = endlessStream{c.Router.(*fakeRouter)}, memlimit.New(roomBytes)
+		c.Router, c.Tenancy.Responses = endlessStream{c.Router.(*fakeRouter)}, memlimit.New(roomBytes)
 	})
 	for range streams {
 		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return streams-f.server.room.Stats().Waiting <= (roomBytes+exemptBytes)/streamBytes }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return streams-f.server.responses.Stats().Waiting <= (roomBytes+exemptBytes)/streamBytes }, time.Minute, time.Millisecond)
 }
 
 func TestJSONGatewayBuffersCountAgainstTenantMemoryBudget(t *testing.T) {
-	f, _, _ := smallTenant(t, func(c *Config) { c.Router, c.Tenancy.Room = longLists{c.Router.(*fakeRouter)}, memlimit.New(8<<20) })
+	f, _, _ := smallTenant(t, func(c *Config) {
+		c.Router, c.Tenancy.Responses = longLists{c.Router.(*fakeRouter)}, memlimit.New(8<<20)
+	})
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	list := func(limit int64) (int, []byte) {
 		req, err := json.Marshal(&pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b"), Limit: limit})

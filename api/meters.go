@@ -63,14 +63,14 @@ func (m *meters) prepare() {
 	}, []string{"type", "name", "status"})
 	for stat := range m.requests {
 		for i := range m.requests[stat] {
-			m.requests[stat][i] = histogram.New(lowestRequest, requestBuckets)
+			m.requests[stat][i] = histogram.NewHistogram(lowestRequest, requestBuckets)
 		}
 	}
 	for _, h := range []**histogram.Histogram{&m.hash, &m.hashRev, &m.snapshot} {
-		*h = histogram.New(lowestHash, hashBuckets)
+		*h = histogram.NewHistogram(lowestHash, hashBuckets)
 	}
 	for _, h := range []**histogram.Histogram{&m.watches.events, &m.watches.perEvent, &m.watches.control, &m.watches.progress} {
-		*h = histogram.New(lowestSend, sendBuckets)
+		*h = histogram.NewHistogram(lowestSend, sendBuckets)
 	}
 }
 

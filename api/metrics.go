@@ -170,7 +170,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 	}
 	count(bytesOutDesc, m.bytes.Sent.Load())
 	count(bytesInDesc, m.bytes.Received.Load())
-	memory := c.s.room.Stats()
+	memory := c.s.responses.Stats()
 	ch <- prometheus.MustNewConstMetric(responseBytesDesc, prometheus.GaugeValue, float64(memory.Bytes))
 	ch <- prometheus.MustNewConstMetric(responsesWaitingDesc, prometheus.GaugeValue, float64(memory.Waiting))
 	ch <- prometheus.MustNewConstMetric(clientMemoryDesc, prometheus.GaugeValue, float64(c.s.MemoryBytes()))
@@ -199,7 +199,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 	} {
 		ch <- Histogram(d, h.Snapshot())
 	}
-	for _, a := range AlarmMembers(c.s.cfg.Cluster.StandingAlarms()) {
+	for _, a := range AlarmMembers(c.s.cfg.Cluster.ActiveAlarms()) {
 		ch <- prometheus.MustNewConstMetric(alarmsDesc, prometheus.GaugeValue, 1, fmt.Sprintf("%x", a.MemberID), a.Alarm.String())
 	}
 }

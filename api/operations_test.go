@@ -23,18 +23,18 @@ func TestShardAdminRPCsCallBackendAndReturnItsResults(t *testing.T) {
 	owner, err := admin.Transfer(ctx, &kvdpb.ShardTransferRequest{Id: 4, MemberId: 6})
 	require.NoError(t, err)
 	require.EqualValues(t, 6, owner.OwnerMemberId)
-	require.Equal(t, "transfer 4 to 6", f.operations.asked)
+	require.Equal(t, "transfer 4 to 6", f.operations.requested)
 	moved, err := admin.Move(ctx, &kvdpb.ShardMoveRequest{Id: 4, FromMemberId: 5, ToMemberId: 7, NoWait: true})
 	require.NoError(t, err)
 	require.EqualValues(t, 9, moved.ReplicaId)
-	require.Equal(t, "move 4 from 5 to 7 false", f.operations.asked)
+	require.Equal(t, "move 4 from 5 to 7 false", f.operations.requested)
 	_, err = admin.Move(ctx, &kvdpb.ShardMoveRequest{Id: 4, FromMemberId: 5, ToMemberId: 5})
 	require.Equal(t, codes.InvalidArgument, status.Code(err))
 	rebuilt, err := admin.Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: 4, NoWait: true})
 	require.NoError(t, err)
 	require.EqualValues(t, 6, rebuilt.MemberId)
 	require.EqualValues(t, 10, rebuilt.ReplicaId)
-	require.Equal(t, "rebuild 4 on 0 false", f.operations.asked)
+	require.Equal(t, "rebuild 4 on 0 false", f.operations.requested)
 	cancelled, err := admin.Cancel(ctx, &kvdpb.ShardCancelRequest{Id: 4})
 	require.NoError(t, err)
 	require.Equal(t, "a move", cancelled.Cancelled)
@@ -43,7 +43,7 @@ func TestShardAdminRPCsCallBackendAndReturnItsResults(t *testing.T) {
 	require.Equal(t, []string{"split shard 4"}, decided.Decisions)
 	_, err = admin.MoveLeader(ctx, &kvdpb.MoveLeaderRequest{MemberId: 6})
 	require.NoError(t, err)
-	require.Equal(t, "lead 6", f.operations.asked)
+	require.Equal(t, "lead 6", f.operations.requested)
 	all, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
 	require.NoError(t, err)
 	require.Equal(t, "replicas", all.Settings[0].Name)
@@ -72,7 +72,7 @@ func TestVersionsRPCAndEndpointReportKVDVersions(t *testing.T) {
 		sources := isReady
 		sources.Versions = func(context.Context) placement.Levels {
 			return placement.Levels{Level: 1, HeldBack: "a reason", Members: []placement.MemberLevel{
-				{Member: &kvdpb.Member{Id: 5, Name: "five"}, Version: "v9", Newest: 2, Stamped: 1},
+				{Member: &kvdpb.Member{Id: 5, Name: "five"}, Version: "v9", Newest: 2, Recorded: 1},
 				{Member: &kvdpb.Member{Id: 6, Name: "six"}, Err: context.Canceled},
 			}}
 		}

@@ -43,10 +43,10 @@ func TestCrossOriginRequestsAreRejectedOnlyOnKVDSpecificRoutes(t *testing.T) {
 			{trusted, []string{"Origin", named, "Sec-Fetch-Site", "cross-site"}},
 		} {
 			for _, path := range []string{"/v3/shardadmin/cancel", "/v3beta/shardadmin/cancel"} {
-				f.operations.asked = ""
+				f.operations.requested = ""
 				code, body, head := f.post(path, `{"id":"4"}`, row.headers...)
 				require.Equal(t, row.code, code, "%v %d: %s", cors, i, body)
-				require.Equal(t, code == 200, f.operations.asked != "")
+				require.Equal(t, code == 200, f.operations.requested != "")
 				require.NotEqual(t, "*", head.Get("Access-Control-Allow-Origin"))
 			}
 			code, body, _ := f.post("/v3/kv/put", `{"key":"Zm9v"}`, row.headers...)

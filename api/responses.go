@@ -13,7 +13,7 @@ import (
 )
 
 // ResponseBytes returns the memory that the cluster's responses hold while they are built and sent.
-func (s *Server) ResponseBytes() int64 { return s.room.Stats().Bytes }
+func (s *Server) ResponseBytes() int64 { return s.responses.Stats().Bytes }
 
 // MemoryBytes returns the memory that this cluster's clients occupy on this member: their responses
 // and, for a tenant, everything else that counts against its memory budget.
@@ -27,7 +27,7 @@ func (s *Server) MemoryBytes() int64 {
 // hold keeps the memory of a response reserved until the response is sent or the client's
 // connection is closed. It returns the Progress and Sent callbacks for codec.Reply, which may be
 // nil.
-func hold(ctx context.Context, a *memlimit.Answer) (progress, sent func()) {
+func hold(ctx context.Context, a *memlimit.Reservation) (progress, sent func()) {
 	if call := httpCallOf(ctx); call != nil && call.id != "" {
 		call.response.Store(a)
 		context.AfterFunc(call.ctx, a.Release)

@@ -46,7 +46,7 @@ func (l longLists) Do(ctx context.Context, req proto.Message, raw []byte) (route
 
 func TestLargeResponsesShareMemoryBudget(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
-		c.Router, c.Tenancy.Room = longLists{c.Router.(*fakeRouter)}, memlimit.New(8<<20)
+		c.Router, c.Tenancy.Responses = longLists{c.Router.(*fakeRouter)}, memlimit.New(8<<20)
 	})
 	list := func(n int64) (int, error) {
 		r, err := f.client.Get(t.Context(), "a", clientv3.WithPrefix(), clientv3.WithLimit(n))

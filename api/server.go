@@ -63,7 +63,7 @@ type Server struct {
 	budget     *budget
 	auditor    *auditor
 	watches    *guardedStreams
-	room       *memlimit.Share
+	responses  *memlimit.Share
 	memory     *tenantMemory
 	gateway    *ownGateway
 	grpc       *grpc.Server
@@ -108,9 +108,10 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Tenancy.Tenant {
 		s.budget = &budget{admit: s.admit, policies: policies, admitAuth: cfg.Tenancy.AdmitAuth, stopping: s.ctx}
 	}
-	s.room = cfg.Tenancy.Room.Share()
-	context.AfterFunc(s.ctx, s.room.Close)
-	if s.admit.Responses = s.room; cfg.Tenancy.Memory != nil {
+	s.responses = cfg.Tenancy.Responses.Share()
+	context.AfterFunc(s.ctx, s.responses.Close)
+	s.admit.Responses = s.responses
+	if cfg.Tenancy.Memory != nil {
 		s.admit.Tenant.Control = s.admit
 		s.memory = &tenantMemory{
 			Budget: cfg.Tenancy.Memory, admit: s.admit, maxMessage: int64(cfg.maxMessageBytes()), features: s.features, unary: map[string]bool{},

@@ -89,7 +89,7 @@ func (s *callStats) prepare(services map[string]grpc.ServiceInfo, p policies, hi
 			stats := &methodStats{service: service, name: m.Name, kind: methodKind(m)}
 			stats.waits = p.of(stats.full()).Waits
 			if histograms {
-				stats.durations = histogram.New(lowestCall, callBuckets)
+				stats.durations = histogram.NewHistogram(lowestCall, callBuckets)
 			}
 			s.all[stats.full()] = stats
 		}

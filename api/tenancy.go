@@ -21,7 +21,7 @@ import (
 )
 
 // Tenancy configures a server for multi-tenancy, either as the host cluster or as a tenant.
-// CheckAuthDisable, CheckRequest and Room are required. A tenant also requires AdmitWatch,
+// CheckAuthDisable, CheckRequest and Capacity are required. A tenant also requires AdmitWatch,
 // AdmitAuth, Name, Memory and Bulk.
 type Tenancy struct {
 	// Divert routes connections that arrive at the host cluster's port. It returns the tenant that
@@ -50,8 +50,8 @@ type Tenancy struct {
 	// tenant had when the server started.
 	Name  func() string
 	Audit *zap.Logger
-	// Room is the memory budget for large responses, which all clusters in the process share.
-	Room *memlimit.Room
+	// Responses is the memory budget for large responses, which all clusters in the process share.
+	Responses *memlimit.Capacity
 	// Memory is a tenant's budget for all memory that its clients occupy, other than large
 	// responses.
 	Memory *memlimit.Budget

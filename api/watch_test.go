@@ -36,12 +36,12 @@ func (u *changingUsers) Auth() *authstate.State {
 }
 
 func (u *changingUsers) Current(context.Context) (ownership.Grant, error) {
-	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.Auth().Version()}}, nil
+	return ownership.Grant{First: 1, Reading: ownership.Reading{AuthVersion: u.Auth().Version()}}, nil
 }
 
 // TryCurrent is called by the hub, after a new watch has passed its permission check.
 func (u *changingUsers) TryCurrent() (ownership.Grant, bool) {
-	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.onWatch(u)}}, true
+	return ownership.Grant{First: 1, Reading: ownership.Reading{AuthVersion: u.onWatch(u)}}, true
 }
 
 // watchAsAlice opens a watch stream as the user alice and requests n watches.

@@ -158,7 +158,7 @@ func Writer(ctx context.Context) writers.Writer {
 		w.Socket = true
 	default:
 		// The address of a JSON gateway client may be unknown.
-		w.Address, _ = netip.ParseAddr(remote.Of(ctx))
+		w.Address, _ = netip.ParseAddr(remote.RemoteAddress(ctx))
 	}
 	return w
 }

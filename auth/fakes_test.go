@@ -46,7 +46,7 @@ func (f *fakePlacement) Current(ctx context.Context) (ownership.Grant, error) {
 	if f.mu.cut {
 		return ownership.Grant{}, errors.New("cut off")
 	}
-	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: f.mu.committed.Version()}}, ctx.Err()
+	return ownership.Grant{First: 1, Reading: ownership.Reading{AuthVersion: f.mu.committed.Version()}}, ctx.Err()
 }
 
 func (f *fakePlacement) Barrier(context.Context) error {

@@ -74,7 +74,7 @@ func TestTokenIssuedForOldPasswordIsRejectedOnceQuorumReturns(t *testing.T) {
 
 	w.f.setCut(false)
 	w.f.catchUp()
-	_, err = w.ask(withToken(token), read)
+	_, err = w.request(withToken(token), read)
 	require.Equal(t, rpctypes.ErrGRPCInvalidAuthToken, err)
 }
 

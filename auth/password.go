@@ -132,7 +132,7 @@ func (s *Service) passwordHash(state *authstate.State, name string) []byte {
 	if u == nil || u.NoPassword || len(u.PasswordHash) == 0 {
 		return nil
 	}
-	if cost, limit := passwordhash.Cost(u.PasswordHash), passwordhash.MaxCost(s.hasher.cost); cost > limit {
+	if cost, limit := passwordhash.HashCost(u.PasswordHash), passwordhash.MaxHashCost(s.hasher.cost); cost > limit {
 		s.log.Warn("rejected a login, because the user's password hash takes too long to check: set the password again",
 			zap.String("user", name), zap.Int("bcrypt-cost", cost), zap.Int("max-bcrypt-cost", limit))
 		return nil

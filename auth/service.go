@@ -43,7 +43,7 @@ const (
 type Placement interface {
 	// Auth returns the users and roles that this member has applied.
 	Auth() *authstate.State
-	// Current queries the sequencer. The result has the current auth version in Stamp.AuthVersion.
+	// Current queries the sequencer. The result has the current auth version in Reading.AuthVersion.
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier waits until this member has applied every change that completed before the call.
 	Barrier(ctx context.Context) error
@@ -212,7 +212,7 @@ func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx con
 
 func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
 	until := s.cfg.Now().Add(s.cfg.RequestTimeout)
-	delay := backoff.New(recheckFirst, recheckMax)
+	delay := backoff.NewBackoff(recheckFirst, recheckMax)
 	for {
 		changed := s.News()
 		rules := s.Rules()
@@ -301,7 +301,7 @@ func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err 
 	default:
 		return false, rpctypes.ErrGRPCTimeout
 	}
-	current = g.Stamp.AuthVersion == rules.Version()
+	current = g.Reading.AuthVersion == rules.Version()
 	s.contact.responded(asked, current)
 	return current, nil
 }

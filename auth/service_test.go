@@ -24,13 +24,13 @@ import (
 
 func read(c *Caller) error { return c.Read([]byte("k"), nil) }
 
-// ask runs a request and compares its auth version with the committed one, as a shard's owner
+// request runs a request and compares its auth version with the committed one, as a shard's owner
 // would. It returns the version under which the request ran.
-func (w *fixture) ask(ctx context.Context, check Check) (version uint64, err error) {
+func (w *fixture) request(ctx context.Context, check Check) (version uint64, err error) {
 	err = w.s.Run(ctx, check, func(ctx context.Context) error {
 		version = Version(ctx)
 		g, _ := w.f.Current(ctx)
-		if version != g.Stamp.AuthVersion {
+		if version != g.Reading.AuthVersion {
 			return ownership.ErrOldAuth
 		}
 		return nil
@@ -44,36 +44,36 @@ func TestStalePermissionsNeverDecideARequest(t *testing.T) {
 	w := newFixture(t, nil)
 	w.enableWithUsers()
 	alice := w.token("alice", "alicepw")
-	_, err := w.ask(alice, read)
+	_, err := w.request(alice, read)
 	require.NoError(t, err)
 
 	w.revoke("r", "k", "")
 	time.AfterFunc(20*time.Millisecond, func() { w.f.catchUp(); w.s.Changed() })
-	_, err = w.ask(alice, read)
+	_, err = w.request(alice, read)
 	require.Equal(t, rpctypes.ErrGRPCPermissionDenied, err)
 
 	w.grant("r", "k", "", kvdpb.AuthPermission_READ)
 	time.AfterFunc(20*time.Millisecond, func() { w.f.catchUp(); w.s.Changed() })
-	v, err := w.ask(alice, read)
+	v, err := w.request(alice, read)
 	require.NoError(t, err)
 	require.Equal(t, w.f.Auth().Version(), v)
 
 	// If the member never applies the change, the request times out.
 	w.revoke("r", "k", "")
-	_, err = w.ask(alice, read)
+	_, err = w.request(alice, read)
 	require.Equal(t, rpctypes.ErrGRPCTimeout, err)
 }
 
 // Authentication is enforced even on a member that has not applied the change yet.
 func TestEnablingAuthTakesEffectImmediately(t *testing.T) {
 	w := newFixture(t, nil)
-	_, err := w.ask(context.Background(), read)
+	_, err := w.request(context.Background(), read)
 	require.NoError(t, err)
 	w.user("root", "rootpw", "root")
 	w.turn(true)
 	require.True(t, w.s.Off())
 	time.AfterFunc(20*time.Millisecond, func() { w.f.catchUp(); w.s.Changed() })
-	_, err = w.ask(context.Background(), read)
+	_, err = w.request(context.Background(), read)
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 	// RunConfirmed asks the sequencer on behalf of requests that never reach a shard.
 	w.turn(false)
@@ -128,7 +128,7 @@ func TestAuthenticateIssuesTokenOnlyForCorrectPassword(t *testing.T) {
 		_, err = w.s.Authenticate(context.Background(), c.user, c.password)
 		require.Equal(t, rpctypes.ErrGRPCAuthFailed, err, "%v", c)
 	}
-	_, err = w.ask(w.token("alice", "alicepw"), read)
+	_, err = w.request(w.token("alice", "alicepw"), read)
 	require.NoError(t, err)
 }
 
@@ -146,7 +146,7 @@ func TestPasswordHashingDoesNotBlockOtherRequests(t *testing.T) {
 		wg.Go(func() { _, _ = w.s.hasher.matches(ctx, nil, "x") })
 	}
 	require.Eventually(t, func() bool { return len(w.s.hasher.waiting) == maxPendingHashes }, time.Minute, time.Millisecond)
-	_, err := w.ask(alice, read)
+	_, err := w.request(alice, read)
 	require.NoError(t, err)
 	_, err = w.s.Authenticate(context.Background(), "alice", "alicepw")
 	require.Equal(t, rpctypes.ErrGRPCRequestTooManyRequests, err)
@@ -190,20 +190,20 @@ func TestCertificateCommonNameIdentifiesUser(t *testing.T) {
 	chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: "alice"}}}
 	ctx := peer.NewContext(context.Background(),
 		&peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}}}})
-	_, err := w.ask(ctx, read)
+	_, err := w.request(ctx, read)
 	require.NoError(t, err)
-	_, err = w.ask(ctx, (*Caller).Root)
+	_, err = w.request(ctx, (*Caller).Root)
 	require.Equal(t, rpctypes.ErrGRPCPermissionDenied, err)
 	// A token takes precedence over the common name, and the JSON gateway's own certificate
 	// authenticates no user.
-	_, err = w.ask(metadata.NewIncomingContext(ctx, metadata.Pairs("token", "wrong.1")), read)
+	_, err = w.request(metadata.NewIncomingContext(ctx, metadata.Pairs("token", "wrong.1")), read)
 	require.Equal(t, rpctypes.ErrGRPCInvalidAuthToken, err)
-	_, err = w.ask(metadata.NewIncomingContext(ctx, metadata.Pairs(gatewayHeader, "*/*")), read)
+	_, err = w.request(metadata.NewIncomingContext(ctx, metadata.Pairs(gatewayHeader, "*/*")), read)
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 
 	off := newFixture(t, nil)
 	off.enableWithUsers()
-	_, err = off.ask(ctx, read)
+	_, err = off.request(ctx, read)
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 }
 
@@ -215,7 +215,7 @@ func TestTokenIsAcceptedInTokenOrAuthorizationHeader(t *testing.T) {
 	for _, md := range []metadata.MD{
 		metadata.Pairs("token", token), metadata.Pairs("authorization", token), metadata.Pairs("authorization", "Bearer "+token),
 	} {
-		_, err := w.ask(metadata.NewIncomingContext(context.Background(), md), read)
+		_, err := w.request(metadata.NewIncomingContext(context.Background(), md), read)
 		require.NoError(t, err, "%v", md)
 	}
 }

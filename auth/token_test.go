@@ -99,7 +99,7 @@ func TestSimpleTokenCacheEvictsOneTokenWhenFull(t *testing.T) {
 	s := newSimpleTokens(time.Minute, clock.Now)
 	for i := range maxInUse {
 		live := &simpleToken{}
-		live.end.Store(monotime.Of(clock.now.Add(time.Hour)))
+		live.end.Store(monotime.MonoOf(clock.now.Add(time.Hour)))
 		s.inUse[strconv.Itoa(i)] = live
 	}
 	require.Len(t, s.inUse, maxInUse)

@@ -46,7 +46,7 @@ func (s *Saver) shardLacksQuorum() bool {
 // unless that would leave a cross-shard transaction incomplete. As a result, some shards in the
 // snapshot may be more up to date than others.
 func (s *Saver) pinSurvivors(ctx context.Context) (*pinned, error) {
-	delays := backoff.New(retryMax/4, retryMax)
+	delays := backoff.NewBackoff(retryMax/4, retryMax)
 	for attempt := 1; ; attempt++ {
 		v := &salvage{Saver: s, pinned: &pinned{alone: true}}
 		err := v.pin(ctx)
@@ -123,7 +123,7 @@ func (v *salvage) confirm(ctx context.Context) {
 	v.view = v.cfg.Cluster.View()
 	if v.current > 0 {
 		serving := slices.DeleteFunc(slices.Clone(v.view.Map.Live()), func(d *kvdpb.Descriptor) bool { return !v.cfg.Replicas.HasQuorum(d.Shard) })
-		v.confirmed = v.askOwners(ctx, v.current, serving)
+		v.confirmed = v.queryOwners(ctx, v.current, serving)
 	}
 }
 
@@ -184,7 +184,8 @@ func (v *salvage) openAll(ctx context.Context) error {
 	if err := open.Wait(); err != nil {
 		return err
 	}
-	if v.revision = v.current; v.current == 0 {
+	v.revision = v.current
+	if v.current == 0 {
 		v.revision = max(v.view.CompactRevision, 1)
 		for _, part := range v.parts {
 			v.revision = max(v.revision, part.txns.revision, part.source.compacted())
@@ -216,7 +217,8 @@ func (v *salvage) knownCommits(all survivors) (commits []crossshard.Commit, drop
 				complete = max(complete, all[r.member].ResolvedRevision)
 			}
 		}
-		if part.txns.revision = complete; part.intact {
+		part.txns.revision = complete
+		if part.intact {
 			part.txns.revision = max(complete, v.current)
 		}
 	}

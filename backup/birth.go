@@ -21,16 +21,16 @@ const (
 	maxBootstrapFileBytes = 512 << 20
 )
 
-// Birth is the bootstrap state of a restored cluster.
-type Birth struct {
+// Bootstrap is the bootstrap state of a restored cluster.
+type Bootstrap struct {
 	Cluster *clusterstate.Cluster
 	// SeparateWAL is set if the member must be started with --wal-dir.
 	SeparateWAL bool
 }
 
-// ReadBirth reads the bootstrap state that a restore wrote to a data directory. It returns nil if
+// ReadBootstrap reads the bootstrap state that a restore wrote to a data directory. It returns nil if
 // the directory was not created by a restore.
-func ReadBirth(dir string) (*Birth, error) {
+func ReadBootstrap(dir string) (*Bootstrap, error) {
 	path := filepath.Join(dir, bootstrapFileName)
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -53,7 +53,7 @@ func ReadBirth(dir string) (*Birth, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the restored cluster's bootstrap file: %s: %w", path, err)
 	}
-	return &Birth{
+	return &Bootstrap{
 		Cluster:     &clusterstate.Cluster{ID: m.ClusterId, Members: m.Init.Members, Init: m.Init},
 		SeparateWAL: m.SeparateWal,
 	}, nil
@@ -64,7 +64,7 @@ func writeBootstrapFile(dir string, c *clusterstate.Cluster, separateWAL bool) e
 	if err != nil {
 		return fmt.Errorf("encode the cluster's bootstrap file: %w", err)
 	}
-	if err := durable.WriteFile(filepath.Join(dir, bootstrapFileName), b); err != nil {
+	if err := durable.WriteAtomically(filepath.Join(dir, bootstrapFileName), b); err != nil {
 		return fmt.Errorf("write the cluster's bootstrap file: %w", err)
 	}
 	return nil

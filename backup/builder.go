@@ -62,7 +62,7 @@ func (b *builder) build(ctx context.Context) error {
 	if err := b.fill(ctx, dir.Join()); err != nil {
 		return err
 	}
-	stamp := datadir.Stamp{ClusterID: datadir.ID(b.cluster.ID), MemberID: datadir.ID(b.member), Name: b.cfg.Name}
+	stamp := datadir.Identity{ClusterID: datadir.ID(b.cluster.ID), MemberID: datadir.ID(b.member), Name: b.cfg.Name}
 	if len(b.survey.ended) > 0 {
 		// Raise the directory's compatibility Level, because a release at level 0 cannot read a
 		// history in which one revision puts a key and then deletes it.

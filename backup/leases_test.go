@@ -104,11 +104,11 @@ func covers(l *kvdpb.LeaseRecord, key string) bool {
 // and the encoded lease records by shard.
 func leasesOf(t *testing.T, dir string) (records map[int64]*kvdpb.LeaseRecord, keys map[int64][]string, locals map[uint64][]byte) {
 	t.Helper()
-	birth, err := ReadBirth(dir)
+	birth, err := ReadBootstrap(dir)
 	require.NoError(t, err)
 	data, err := datadir.Open(dir)
 	require.NoError(t, err)
-	member := uint64(data.Stamp().MemberID)
+	member := uint64(data.Identity().MemberID)
 	require.NoError(t, data.Close())
 	e, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 	require.NoError(t, err)

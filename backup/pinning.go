@@ -65,7 +65,7 @@ func (p *pinned) close() {
 // shard. It retries for up to pinTimeout. The view stays readable until ctx ends.
 func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
-	for delays := backoff.New(retryFirst, retryMax); ; {
+	for delays := backoff.NewBackoff(retryFirst, retryMax); ; {
 		if s.cfg.Alone() {
 			return s.pinSurvivors(ctx)
 		}
@@ -104,7 +104,7 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	if err != nil {
 		return nil, fmt.Errorf("get the current revision: %w", err)
 	}
-	p := &pinned{revision: g.First, compact: g.Stamp.CompactRevision, view: s.cfg.Cluster.View()}
+	p := &pinned{revision: g.First, compact: g.Reading.CompactRevision, view: s.cfg.Cluster.View()}
 	p.auth = p.view.Auth
 	live := p.view.Map.Live()
 	if p.requests, err = s.resolve(attempt, p.revision, live); err != nil {
@@ -135,7 +135,7 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 // resolve asks each shard's owner for a Raft index at which all writes up to rev are applied. The
 // results are in the same order as the descriptors in live.
 func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor) ([]pinRequest, error) {
-	answers := s.askOwners(ctx, rev, live)
+	answers := s.queryOwners(ctx, rev, live)
 	wants := make([]pinRequest, len(live))
 	for i, d := range live {
 		r, ok := answers[d.Shard]
@@ -147,8 +147,8 @@ func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor
 	return wants, nil
 }
 
-// askOwners returns, by shard, the responses of the owners that confirm all writes up to rev.
-func (s *Saver) askOwners(ctx context.Context, rev int64, shards []*kvdpb.Descriptor) map[uint64]shard.Resolved {
+// queryOwners returns, by shard, the responses of the owners that confirm all writes up to rev.
+func (s *Saver) queryOwners(ctx context.Context, rev int64, shards []*kvdpb.Descriptor) map[uint64]shard.Resolved {
 	ids := make([]uint64, len(shards))
 	for i, d := range shards {
 		ids[i] = d.Shard

@@ -16,8 +16,8 @@ func TestRestoreReplacesExistingDirectory(t *testing.T) {
 	former := func() *datadir.Dir {
 		d, err := datadir.Open(cfg.DataDir)
 		require.NoError(t, err)
-		if d.Stamp() == nil {
-			require.NoError(t, d.WriteStamp(datadir.Stamp{ClusterID: 7, MemberID: 8, Name: "m1"}))
+		if d.Identity() == nil {
+			require.NoError(t, d.WriteIdentity(datadir.Identity{ClusterID: 7, MemberID: 8, Name: "m1"}))
 		}
 		return d
 	}

@@ -111,13 +111,13 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	return s.restored(c, me.Id), nil
 }
 
-// RestoreSeat is like Restore, but restores one of a tenant's initial members. The data directory
-// must exist, and must not be used until RestoreSeat returns. It uses the fields File, DataDir,
+// RestoreTenantMember is like Restore, but restores one of a tenant's initial members. The data directory
+// must exist, and must not be used until RestoreTenantMember returns. It uses the fields File, DataDir,
 // SkipHashCheck, BumpRevision and Logger of cfg.
-func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
+func RestoreTenantMember(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
 	cfg.ShardBytes = legacyShardBytes
 	return cfg.restoreMember(ctx, member, func(s *survey) (*clusterstate.Cluster, error) {
-		return clusterstate.TenantBirth(tenant, s.splits)
+		return clusterstate.TenantBootstrap(tenant, s.splits)
 	})
 }
 

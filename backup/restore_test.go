@@ -74,7 +74,7 @@ func restoreConfig(t *testing.T, file, name string) RestoreConfig {
 // historyOf returns the hash of all history in a data directory, and the hash of each shard.
 func historyOf(t *testing.T, dir string) (history uint32, shards map[uint64]uint32) {
 	t.Helper()
-	birth, err := ReadBirth(dir)
+	birth, err := ReadBootstrap(dir)
 	require.NoError(t, err)
 	e, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestRestoreIsTheSameOnAllMembers(t *testing.T) {
 		require.Equal(t, first.ClusterID, done.ClusterID)
 		d, err := datadir.Open(cfg.DataDir)
 		require.NoError(t, err)
-		require.EqualValues(t, done.MemberID, d.Stamp().MemberID)
+		require.EqualValues(t, done.MemberID, d.Identity().MemberID)
 		require.NoError(t, d.Close())
 	}
 	// A different shard size gives the same history. A different file gives a different cluster.
@@ -150,7 +150,7 @@ func TestRestoreBumpsTheRevision(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 1+10+4+3+1000, done.Revision, "10 puts, 4 second ones, 3 deletions")
 	require.Equal(t, done.Revision, done.Compacted)
-	birth, err := ReadBirth(cfg.DataDir)
+	birth, err := ReadBootstrap(cfg.DataDir)
 	require.NoError(t, err)
 	require.Equal(t, done.Revision, birth.Cluster.Init.Revision)
 	require.Equal(t, done.Revision, birth.Cluster.Init.CompactRevision)
@@ -261,7 +261,7 @@ func TestRestoreKeepsRepeatedChangesToAKeyInOneRevision(t *testing.T) {
 			e, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 			require.NoError(t, err)
 			defer func() { require.NoError(t, e.Close()) }()
-			birth, err := ReadBirth(cfg.DataDir)
+			birth, err := ReadBootstrap(cfg.DataDir)
 			require.NoError(t, err)
 			for _, d := range birth.Cluster.Init.Shards {
 				mine := d.ReplicaOn(birth.Cluster.Member("m1").Id)

@@ -125,7 +125,8 @@ func (l *localSource) span() keyspace.Span { return l.keys }
 func (l *localSource) compacted() int64 { return l.pin.CompactRevision() }
 
 func (l *localSource) close() {
-	if l.pin.Close(); l.release != nil {
+	l.pin.Close()
+	if l.release != nil {
 		l.release()
 	}
 }
@@ -175,7 +176,8 @@ func (l *localSource) rowsInBatches(ctx context.Context, start []byte, compact i
 	}
 	collect := &sink{row: func(it *item) error {
 		if !bytes.Equal(it.key, key) {
-			if key = append(key[:0], it.key...); len(batch) >= batchBytes {
+			key = append(key[:0], it.key...)
+			if len(batch) >= batchBytes {
 				return errBatchFull
 			}
 		}

@@ -13,6 +13,6 @@ import (
 
 func TestLackOfSpareSpaceCountsAsFullDisk(t *testing.T) {
 	err := fmt.Errorf("save shard 1: %w", spareSpace(func() int64 { return 1 }).Allow(2))
-	require.True(t, scratch.IsFull(err))
+	require.True(t, scratch.IsDiskFull(err))
 	require.Equal(t, codes.FailedPrecondition, status.Code(err))
 }

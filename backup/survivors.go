@@ -106,7 +106,7 @@ func (s *Saver) listSurvivors(ctx context.Context, members []uint64, req *kvdpb.
 	others := slices.DeleteFunc(slices.Clone(members), func(id uint64) bool { return id == s.cfg.Member })
 	for _, id := range append(others, s.cfg.Member) {
 		wg.Go(func() {
-			resp, err := s.askSurvivor(ctx, id, req)
+			resp, err := s.querySurvivor(ctx, id, req)
 			if err != nil {
 				s.cfg.Logger.Debug("a member did not list its replicas for a snapshot", zap.Uint64("member", id), zap.Error(err))
 				return
@@ -120,7 +120,7 @@ func (s *Saver) listSurvivors(ctx context.Context, members []uint64, req *kvdpb.
 	return all
 }
 
-func (s *Saver) askSurvivor(ctx context.Context, member uint64, req *kvdpb.SurvivorsRequest) (*kvdpb.SurvivorsResponse, error) {
+func (s *Saver) querySurvivor(ctx context.Context, member uint64, req *kvdpb.SurvivorsRequest) (*kvdpb.SurvivorsResponse, error) {
 	if member == s.cfg.Member {
 		return survivorServer{saver: s}.List(ctx, req)
 	}

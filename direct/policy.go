@@ -130,7 +130,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		if c := p.conns.to(q); c != nil {
 			q.directed = true
 			q.enter(c)
-			return q.ask(balancer.PickResult{SubConn: c.SubConn}), nil
+			return q.queryRoute(balancer.PickResult{SubConn: c.SubConn}), nil
 		}
 	}
 	res, err := p.turn.Pick(info)
@@ -138,7 +138,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		return res, err
 	}
 	q.enter(p.conns.of(res.SubConn))
-	return q.ask(res), nil
+	return q.queryRoute(res), nil
 }
 
 // of finds the connection that round_robin chose.
@@ -197,10 +197,10 @@ func (q *request) leave(answered bool) {
 	q.conn = nil
 }
 
-// ask adds metadata to a request that asks the server which member executed it (see package
+// queryRoute adds metadata to a request that asks the server which member executed it (see package
 // servedby). It does so only if the client needs to learn the connection's member ID, or to learn
 // or revalidate the route.
-func (q *request) ask(res balancer.PickResult) balancer.PickResult {
+func (q *request) queryRoute(res balancer.PickResult) balancer.PickResult {
 	c := q.conn
 	switch {
 	case c == nil || c.mute.Load():

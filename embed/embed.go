@@ -134,7 +134,7 @@ func choosePorts(cfg *config.Config) error {
 	told := func(flags ...string) bool {
 		return slices.ContainsFunc(flags, cfg.Explicit)
 	}
-	ports, err := freeport.Find(0, 0)
+	ports, err := freeport.FindFreePorts(0, 0)
 	if err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func (m *Manager) tryEnd(r *revocation) (done bool) {
 		return false
 	}
 	m.logFailure(r.id, r.attempts, time.Since(r.began), err)
-	return !timeutil.Sleep(m.ctx, backoff.Delay(endRetryFirst, endRetryMax, r.attempts-1))
+	return !timeutil.Sleep(m.ctx, backoff.BackoffDelay(endRetryFirst, endRetryMax, r.attempts-1))
 }
 
 // logFailure logs a failed attempt to delete a lease. It logs at debug level, or as a warning once

@@ -17,13 +17,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// After ErrBroken, only Close is called on the state machine, and the process does not exit.
+// After ErrFailed, only Close is called on the state machine, and the process does not exit.
 func TestBrokenStateMachineGetsNoFurtherCalls(t *testing.T) {
-	f := &failing{fmt.Errorf("half of it is gone: %w", ErrBroken)}
+	f := &failing{fmt.Errorf("half of it is gone: %w", ErrFailed)}
 	m, fatal := adapted(f)
 	_, err := m.Update([]sm.Entry{{Index: 1}})
 	require.NoError(t, err)
-	require.True(t, m.r.broken.Load())
+	require.True(t, m.r.failed.Load())
 	f.err = errors.New("asked again")
 	_, err = m.Update([]sm.Entry{{Index: 2}})
 	require.NoError(t, err)
@@ -35,13 +35,13 @@ func TestBrokenStateMachineGetsNoFurtherCalls(t *testing.T) {
 	require.Zero(t, rest.Len())
 	require.Empty(t, *fatal)
 
-	m, fatal = adapted(&failing{ErrBroken})
+	m, fatal = adapted(&failing{ErrFailed})
 	require.ErrorIs(t, m.SaveSnapshot(capture{hold: &hold{}}, io.Discard, nil), sm.ErrSnapshotStopped)
-	require.False(t, m.r.broken.Load(), "what cannot be read may be applied to")
+	require.False(t, m.r.failed.Load(), "what cannot be read may be applied to")
 	require.Empty(t, *fatal)
 }
 
-// fragile is a state machine whose Apply returns ErrBroken while broken is set.
+// fragile is a state machine whose Apply returns ErrFailed while broken is set.
 type fragile struct {
 	*memory
 	broken atomic.Bool
@@ -49,7 +49,7 @@ type fragile struct {
 
 func (f *fragile) Apply(entries []Entry) error {
 	if f.broken.Load() {
-		return ErrBroken
+		return ErrFailed
 	}
 	return f.memory.Apply(entries)
 }
@@ -79,7 +79,7 @@ func TestLogKeepsEntriesSkippedByBrokenStateMachine(t *testing.T) {
 	require.Equal(t, Unknown, propose("skipped").Kind)
 	_, err := n.host.Propose(1, []byte("no more"))
 	require.ErrorIs(t, err, ErrNotLeader)
-	require.ErrorIs(t, n.host.ReadIndex(c.ctx(), 1), ErrBroken)
+	require.ErrorIs(t, n.host.ReadIndex(c.ctx(), 1), ErrFailed)
 	require.Error(t, n.host.RequestSnapshot(c.ctx(), 1, true, 0), "it would cut what is still needed")
 	require.NoError(t, n.host.StopReplica(c.ctx(), 1, 1))
 
@@ -89,7 +89,7 @@ func TestLogKeepsEntriesSkippedByBrokenStateMachine(t *testing.T) {
 	require.ErrorIs(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Contains: &none}, create), ErrGap)
 
 	// A replica whose state machine cannot be opened still votes, and can even be elected.
-	require.NoError(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Broken: true, QuickFirstElection: true}, create))
+	require.NoError(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Failed: true, QuickFirstElection: true}, create))
 	eventually(t, "it is elected", func() bool { leader, _, known := n.host.Leader(1); return known && leader == 1 })
 	_, err = n.host.Propose(1, []byte("no more"))
 	require.ErrorIs(t, err, ErrNotLeader)

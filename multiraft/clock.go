@@ -92,7 +92,7 @@ func (c *clock) due(phase time.Duration, now uint64) (d due) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.stopped.Load() })
-	election, overloaded := c.h.cfg.electionTicks(), c.h.Strained()
+	election, overloaded := c.h.cfg.electionTicks(), c.h.Overloaded()
 	for _, r := range c.mu.replicas[phase] {
 		step := r.step(now, election, overloaded)
 		if clusterOf(r.shard) != 0 && !step.State.Quiescent() {
@@ -177,6 +177,6 @@ func (h *Host) Sleeps(shard uint64) bool {
 	return t != nil && t.Asleep()
 }
 
-// Strained reports whether this host has so many active Raft groups that its step workers fall
+// Overloaded reports whether this host has so many active Raft groups that its step workers fall
 // behind. Callers should then postpone optional work.
-func (h *Host) Strained() bool { return h.clock.overload.Overloaded() }
+func (h *Host) Overloaded() bool { return h.clock.overload.Overloaded() }

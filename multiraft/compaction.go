@@ -142,7 +142,7 @@ func (c *compactor) compactLongest() bool {
 	var r *replica
 	longest := c.h.logs.Load().MostUnsaved(func(shard, id uint64) bool {
 		of := c.h.replica(shard)
-		if of == nil || of.id != id || !of.ready.Load() || of.broken.Load() || of.streaming.Load() {
+		if of == nil || of.id != id || !of.ready.Load() || of.failed.Load() || of.streaming.Load() {
 			return false
 		}
 		r = of
@@ -160,7 +160,7 @@ func (c *compactor) snapshot(r *replica, overhead uint64) bool {
 	if m := r.machine.Load(); m != nil && !m.defersSync() {
 		r.flush()
 	}
-	c.h.cfg.Room() // the snapshot would wait for disk space while it blocks Apply
+	c.h.cfg.AwaitSnapshotSpace() // the snapshot would wait for disk space while it blocks Apply
 	ctx, cancel := context.WithTimeout(r.ctx, compactTimeout)
 	defer cancel()
 	err := c.h.RequestSnapshot(ctx, r.shard, true, overhead)
@@ -251,7 +251,7 @@ func (c *compactor) runScheduled() {
 			return
 		case r := <-c.scheduled:
 			r.snapshotAt.Store(r.applied.Load()) // a failed snapshot is not repeated at every entry
-			if r.ctx.Err() == nil && !r.broken.Load() {
+			if r.ctx.Err() == nil && !r.failed.Load() {
 				c.snapshot(r, c.h.cfg.CompactionOverhead)
 			}
 			r.scheduled.Store(false)

@@ -114,10 +114,10 @@ type Config struct {
 	//     member.
 	OnFatal func(error)
 	// FS is the file system of the Raft log. Nil means the operating system's file system. The
-	// callback Room is called before each snapshot, and blocks until the disk has space for small
+	// callback AwaitSnapshotSpace is called before each snapshot, and blocks until the disk has space for small
 	// files.
-	FS   logstore.FS
-	Room func()
+	FS                 logstore.FS
+	AwaitSnapshotSpace func()
 	// AwaitSpace and AwaitDescriptor are called when an operation on one of Dragonboat's own files
 	// fails for lack of disk space or of a file descriptor. They wait for the resource and report
 	// whether to retry. If nil, the operation is retried until Close.
@@ -130,7 +130,7 @@ type Config struct {
 	Paused func(shard uint64) bool
 	// MustVote reports whether a shard needs the local replica's vote more than its data. If a copy
 	// does not fit, such a replica takes the snapshot without the files, which breaks it (see
-	// ErrBroken). MustVote may be nil.
+	// ErrFailed). MustVote may be nil.
 	MustVote func(shard uint64) bool
 	// StoreStall returns how long the disk of the state machines has completed no write, if the
 	// Raft log is on another disk. It may be nil, and must be cheap.
@@ -214,8 +214,8 @@ func (c *Config) fill() error {
 	if c.CopyRate == nil {
 		c.CopyRate = func() int64 { return 0 }
 	}
-	if c.Room == nil {
-		c.Room = func() {}
+	if c.AwaitSnapshotSpace == nil {
+		c.AwaitSnapshotSpace = func() {}
 	}
 	if c.AwaitSpace == nil {
 		c.AwaitSpace = func() bool { return true }

@@ -178,7 +178,8 @@ func (o *hold) check(now time.Time, applied uint64, disks []transfer.Disk) error
 	if o.delivered {
 		// Under steady writes, a healthy follower is always slightly behind the current index.
 		behind := o.floor < min(o.target, applied)
-		switch o.target = applied; {
+		o.target = applied
+		switch {
 		case behind && now.Sub(o.advancedAt) > catchUpTimeout:
 			return errNoProgress
 		case behind:

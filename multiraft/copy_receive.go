@@ -63,7 +63,7 @@ func (c *copier) Offer(ctx context.Context, offer *kvdpb.CopyOffer) (*kvdpb.Copy
 	switch {
 	case r == nil || !r.ready.Load():
 		return nil, status.Error(codes.Unavailable, "the replica is not ready for a copy")
-	case r.id != chunks[0].ReplicaID || r.store == nil && !r.broken.Load():
+	case r.id != chunks[0].ReplicaID || r.store == nil && !r.failed.Load():
 		return nil, status.Error(codes.NotFound, ErrNotFound.Error())
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -125,12 +125,12 @@ func sameSnapshot(a, b *raftpb.Chunk) bool {
 // fetch makes an offered checkpoint durable on this host. A broken replica needs no files: it takes
 // the snapshot only to keep voting until it is replaced.
 func (c *copier) fetch(ctx context.Context, r *replica, from uint64, ref reference, files []*kvdpb.CopyFile) error {
-	if r.broken.Load() {
+	if r.failed.Load() {
 		return nil
 	}
 	defer r.inbox.keepFor(resumeTimeout)
 	staging, err := r.store.Stage(ref.index, r.inbox.handed)
-	if errors.Is(err, ErrBroken) {
+	if errors.Is(err, ErrFailed) {
 		return nil
 	} else if staging == nil {
 		return err

@@ -52,10 +52,10 @@ func (c *Config) logs() logstore.Options {
 	return opts
 }
 
-// checkStampExists returns ErrLogLost if the directory has been used before, but its raft.json file
+// checkIdentityExists returns ErrLogLost if the directory has been used before, but its raft.json file
 // is missing. It also fails if a directory of the log exists without that file.
-func (c *Config) checkStampExists() error {
-	path := filepath.Join(c.Dir, stampFile)
+func (c *Config) checkIdentityExists() error {
+	path := filepath.Join(c.Dir, identityFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -128,7 +128,7 @@ func tie(c *Config) error {
 		{filepath.Join(c.WALDir, entriesElement, tieFile), id},
 		{filepath.Join(c.Dir, tieFile), id},
 	} {
-		if err := durable.WriteFile(file.path, []byte(file.text+"\n")); err != nil {
+		if err := durable.WriteAtomically(file.path, []byte(file.text+"\n")); err != nil {
 			return err
 		}
 	}
@@ -159,7 +159,7 @@ func DiscardWAL(dir string) error { return os.RemoveAll(filepath.Join(dir, entri
 
 // prepareDirs creates the directories, and checks that they belong to this member.
 func (h *Host) prepareDirs() error {
-	if err := h.cfg.checkStampExists(); err != nil {
+	if err := h.cfg.checkIdentityExists(); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(h.markers, 0o700); err != nil {
@@ -167,22 +167,22 @@ func (h *Host) prepareDirs() error {
 	}
 	data := h.cfg.directories()
 	var err error
-	if h.stamp, err = readStamp(h.cfg.Dir, h.cfg.stamp()); err != nil {
+	if h.identity, err = readIdentity(h.cfg.Dir, h.cfg.identity()); err != nil {
 		return err
 	}
-	if h.stamp.Complete {
+	if h.identity.Complete {
 		if err := h.cfg.checkDirectories(); err != nil {
 			return err
 		}
-		if h.stamp.StepWorkers != h.cfg.stepWorkers {
-			h.stamp.StepWorkers = h.cfg.stepWorkers
-			if err := writeStamp(h.cfg.Dir, h.stamp); err != nil {
+		if h.identity.StepWorkers != h.cfg.stepWorkers {
+			h.identity.StepWorkers = h.cfg.stepWorkers
+			if err := writeIdentity(h.cfg.Dir, h.identity); err != nil {
 				return err
 			}
 		}
 	}
 	for _, dir := range data {
-		if !h.stamp.Complete {
+		if !h.identity.Complete {
 			if err := os.RemoveAll(dir); err != nil {
 				return fmt.Errorf("multiraft: %w", err)
 			}
@@ -191,7 +191,7 @@ func (h *Host) prepareDirs() error {
 			return fmt.Errorf("multiraft: %w", err)
 		}
 	}
-	if err := inside.Nameless(data[0], h.stamp.StepWorkers); err != nil {
+	if err := inside.Nameless(data[0], h.identity.StepWorkers); err != nil {
 		return fmt.Errorf("multiraft: %w", err)
 	}
 	return nil

@@ -28,7 +28,7 @@
 //   - A replica ID that was removed never starts on this member again.
 //   - An error from a state machine terminates the process, after Config.OnFatal is called. The
 //     replica must not continue, and Dragonboat would stop the process anyway. The exception is
-//     ErrBroken, which stops only the replica. See StateMachine.
+//     ErrFailed, which stops only the replica. See StateMachine.
 //   - At most one replica of a shard exists on this member at any time. A replica exists until its
 //     state machine is closed.
 //

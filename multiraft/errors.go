@@ -42,10 +42,10 @@ var (
 	// not use such a log, because it has lost votes and entries that it acknowledged.
 	ErrLogLost    = logstore.ErrLost
 	ErrLogCorrupt = logstore.ErrCorrupt
-	// ErrBroken means that one state machine has failed, but the member can continue. State
+	// ErrFailed means that one state machine has failed, but the member can continue. State
 	// machines return it from Apply, Sync, PrepareSnapshot, SaveSnapshot and RecoverFromSnapshot.
 	// The replica must then be replaced. See StateMachine.
-	ErrBroken = errors.New("multiraft: the replica is broken")
+	ErrFailed = errors.New("multiraft: the replica is broken")
 	// ErrGap means that entries are missing between the state machine's applied index and the start
 	// of the log.
 	ErrGap = errors.New("multiraft: there is a gap between the state machine and the start of the log")

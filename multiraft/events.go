@@ -122,7 +122,7 @@ func (h *Host) noteLeader(e LeaderEvent) bool {
 	if e.Leader != 0 {
 		r.elected.Store(true)
 	}
-	r.leading.Store(e.Leader == e.Replica && !r.broken.Load())
+	r.leading.Store(e.Leader == e.Replica && !r.failed.Load())
 	r.changed.signal()
 	return true
 }

@@ -169,7 +169,7 @@ func (f *failover) takeTurn(member uint64, a *outage) bool {
 	if a.turn == 0 {
 		a.groups = f.orphans(member)
 		if a.silent {
-			a.groups = slices.DeleteFunc(a.groups, func(o orphan) bool { return f.silence.spares(o.shard) })
+			a.groups = slices.DeleteFunc(a.groups, func(o orphan) bool { return f.silence.exempts(o.shard) })
 		}
 	}
 	var ticks []raftpb.Message
@@ -294,8 +294,8 @@ func (s *silence) timedOut(member uint64) bool { return s.of(member) >= s.timeou
 // message earlier than this host.
 func (s *silence) permitsVotes(member uint64) bool { return s.of(member) >= s.timeout()*3/4 }
 
-// spares reports whether a tenant's group keeps its silent leader until the connections close. No
+// exempts reports whether a tenant's group keeps its silent leader until the connections close. No
 // client waits for a group that is asleep, and an overloaded host must avoid mass elections.
-func (s *silence) spares(shard uint64) bool {
-	return clusterOf(shard) != 0 && (s.h.Sleeps(shard) || s.h.Strained())
+func (s *silence) exempts(shard uint64) bool {
+	return clusterOf(shard) != 0 && (s.h.Sleeps(shard) || s.h.Overloaded())
 }

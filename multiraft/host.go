@@ -61,8 +61,8 @@ type Host struct {
 	// markers is the directory that has an empty marker file for each replica that started as
 	// non-voting.
 	markers string
-	// stamp is the content of raft.json.
-	stamp stamp
+	// identity is the content of raft.json.
+	identity identity
 }
 
 // NewHost opens the directory cfg.Dir and starts Dragonboat. Call it before the peer network
@@ -80,8 +80,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 	}
 	h = &Host{cfg: cfg, log: cfg.Logger, markers: filepath.Join(cfg.Dir, "nonvoting")}
-	h.end = func(err error) { process.End(h.log, h.cfg.OnFatal, err) }
-	h.counters.applies = histogram.New(lowestApply, applyBuckets)
+	h.end = func(err error) { process.ExitProcess(h.log, h.cfg.OnFatal, err) }
+	h.counters.applies = histogram.NewHistogram(lowestApply, applyBuckets)
 	if err := h.prepareDirs(); err != nil {
 		return nil, err
 	}
@@ -111,8 +111,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 	for range scheduleWorkers {
 		h.loops.Go(h.compactor.runScheduled)
 	}
-	h.stamp.Complete = true
-	err = writeStamp(cfg.Dir, h.stamp)
+	h.identity.Complete = true
+	err = writeIdentity(cfg.Dir, h.identity)
 	if err == nil {
 		err = tie(&h.cfg)
 	}
@@ -144,7 +144,7 @@ func (h *Host) nodeHostConfig(files config.IFS) config.NodeHostConfig {
 			LogDBFactory:     &logFactory{h},
 			LogDB:            logs,
 			Engine: config.EngineConfig{
-				ExecShards: h.stamp.StepWorkers, CommitShards: 1, ApplyShards: applyWorkersFor(runtime.GOMAXPROCS(0)),
+				ExecShards: h.identity.StepWorkers, CommitShards: 1, ApplyShards: applyWorkersFor(runtime.GOMAXPROCS(0)),
 				SnapshotShards: snapshotWorkers, CloseShards: closeWorkers,
 			},
 		},

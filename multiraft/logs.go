@@ -26,14 +26,14 @@ type Logs struct {
 // without opening or changing them. It uses the same fields as OpenLogs. exist is false if no Host
 // has opened the directory yet.
 func CheckLogs(cfg Config) (exist bool, err error) {
-	b, err := os.ReadFile(filepath.Join(cfg.Dir, stampFile))
+	b, err := os.ReadFile(filepath.Join(cfg.Dir, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, cfg.checkStampExists()
+		return false, cfg.checkIdentityExists()
 	}
 	if err != nil {
 		return false, fmt.Errorf("multiraft: reading the stamp: %w", err)
 	}
-	if have, err := parseStamp(cfg.Dir, b, cfg.stamp()); err != nil || !have.Complete {
+	if have, err := parseIdentity(cfg.Dir, b, cfg.identity()); err != nil || !have.Complete {
 		return false, err
 	}
 	return true, cfg.checkDirectories()
@@ -130,7 +130,8 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 		if err := cc.Unmarshal(e.Cmd); err != nil {
 			return fmt.Errorf("decode the change of membership: %w", err)
 		}
-		if log.group.apply(&cc, e.Index); e.Index <= log.Commit {
+		log.group.apply(&cc, e.Index)
+		if e.Index <= log.Commit {
 			log.CommittedVoters = slices.Sorted(maps.Keys(log.group.voters))
 		}
 		return nil

@@ -30,9 +30,9 @@ type Entry struct {
 // method may call the Host. Any error except those named below exits the process, so report a
 // rejected command in Entry.Result.
 //
-// ErrBroken does not exit the process. The replica continues to vote and to acknowledge entries
+// ErrFailed does not exit the process. The replica continues to vote and to acknowledge entries
 // until it is stopped, but Close is the only method that is still called. Proposals end with an
-// unknown outcome, reads fail with ErrBroken, and the log keeps the entries that the state machine
+// unknown outcome, reads fail with ErrFailed, and the log keeps the entries that the state machine
 // has not made durable.
 type StateMachine interface {
 	// Open returns the index of the last applied entry. On a replica's first start, the index must
@@ -92,7 +92,7 @@ func (m *machine) explain(doing string, err error) error {
 
 func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	m.r.stopping = stop
-	if m.r.broken.Load() {
+	if m.r.failed.Load() {
 		// Do not open a broken state machine. Dragonboat still requires an applied index that is
 		// not below the last snapshot, so return the index that the snapshot has recorded.
 		ss, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
@@ -149,7 +149,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	}
 	m.exclusive.Lock()
 	defer m.exclusive.Unlock()
-	if m.r.broken.Load() {
+	if m.r.failed.Load() {
 		return in, nil
 	}
 	all := m.entries[:0]
@@ -161,8 +161,8 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	m.r.applyingFrom.Store(in[0].Index)
 	m.r.applying.Begin()
 	defer m.r.applying.End()
-	if err := m.sm.Apply(all); errors.Is(err, ErrBroken) {
-		m.r.markBroken("apply", err)
+	if err := m.sm.Apply(all); errors.Is(err, ErrFailed) {
+		m.r.markFailed("apply", err)
 		return in, nil
 	} else if err != nil {
 		return nil, m.fail("apply", err)
@@ -191,7 +191,7 @@ type capture struct {
 }
 
 func (m *machine) PrepareSnapshot() (any, error) {
-	if m.r.broken.Load() {
+	if m.r.failed.Load() {
 		return nil, sm.ErrSnapshotStopped
 	}
 	o := m.r.beginCopy()
@@ -199,8 +199,8 @@ func (m *machine) PrepareSnapshot() (any, error) {
 		return capture{hold: o}, nil
 	}
 	captured, err := m.sm.PrepareSnapshot()
-	if errors.Is(err, ErrBroken) {
-		m.r.markBroken("prepare a snapshot", err)
+	if errors.Is(err, ErrFailed) {
+		m.r.markFailed("prepare a snapshot", err)
 		return nil, fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
 	if err != nil {
@@ -228,8 +228,8 @@ func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 		// Writing to the snapshot stream failed. Report the stream's own error, because the error
 		// that the state machine returned may not wrap it.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStreaming, sink.err)
-	case errors.Is(err, ErrStopped), errors.Is(err, ErrBroken):
-		// Cancel only this snapshot, and keep the replica running. Do that for ErrBroken too: part
+	case errors.Is(err, ErrStopped), errors.Is(err, ErrFailed):
+		// Cancel only this snapshot, and keep the replica running. Do that for ErrFailed too: part
 		// of the state is unreadable, but Apply may still work.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
@@ -240,12 +240,12 @@ func (m *machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	c := &m.r.host.counters
 	c.restoring.Add(1)
 	defer c.restoring.Add(-1)
-	if m.r.broken.Load() {
+	if m.r.failed.Load() {
 		return skipSnapshot(r)
 	}
 	err := m.restore(r, stop)
-	if errors.Is(err, ErrBroken) {
-		m.r.markBroken("recover from a snapshot", err)
+	if errors.Is(err, ErrFailed) {
+		m.r.markFailed("recover from a snapshot", err)
 		return skipSnapshot(r)
 	}
 	if errors.Is(err, ErrStopped) {
@@ -303,9 +303,9 @@ func (s *sinkWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// markBroken records that the state machine has failed, and stops proposals on this replica.
-func (r *replica) markBroken(doing string, err error) {
-	r.broken.Store(true)
+// markFailed records that the state machine has failed, and stops proposals on this replica.
+func (r *replica) markFailed(doing string, err error) {
+	r.failed.Store(true)
 	r.leading.Store(false)
 	r.changed.signal()
 	r.host.log.Error("a replica is broken", zap.Uint64("shard", r.shard), zap.Uint64("replica", r.id),

@@ -93,7 +93,7 @@ func (m *memory) saveLocked() error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(m.disk.path, b)
+	return durable.WriteAtomically(m.disk.path, b)
 }
 
 func (m *memory) PrepareSnapshot() (any, error) {

@@ -88,10 +88,10 @@ func (p Proposal) Outcome(s Signal) Outcome {
 		*p.released = true
 	}
 	p.rs.Release()
-	if o.Kind == Applied && p.r.broken.Load() {
+	if o.Kind == Applied && p.r.failed.Load() {
 		// A replica whose state machine has failed skips entries, so the command may not have been
 		// applied here.
-		o = Outcome{Kind: Unknown, Err: ErrBroken}
+		o = Outcome{Kind: Unknown, Err: ErrFailed}
 	}
 	p.r.host.counters.settle(p.began, o.Kind)
 	return o

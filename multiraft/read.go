@@ -56,8 +56,8 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 		done := s.Completed()
 		o := outcome(&s)
 		rs.Release()
-		if done && r.broken.Load() {
-			return false, ErrBroken
+		if done && r.failed.Load() {
+			return false, ErrFailed
 		}
 		if done {
 			return false, nil

@@ -77,7 +77,8 @@ func (c *snapshotConnection) Close() {
 // attempt has ended.
 func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 	if _, ok := referenceIn(&chunk); ok || c.offered != nil {
-		if c.offered = append(c.offered, chunk); chunk.IsLastChunk() {
+		c.offered = append(c.offered, chunk)
+		if chunk.IsLastChunk() {
 			ref, _ := referenceIn(&c.offered[0])
 			c.h.copier.send(c.to, ref, c.offered)
 		}

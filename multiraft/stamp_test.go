@@ -39,7 +39,7 @@ func TestNewHostRejectsDirectoryOfAnotherMemberOrFormat(t *testing.T) {
 	require.ErrorContains(t, tryHost(t, dir, func(c *Config) { c.MemberID = 2 }), "member id is 0000000000000001 there, 0000000000000002 here")
 	require.ErrorContains(t, tryHost(t, dir, func(c *Config) { c.DeploymentID = 2 }), "cluster id")
 	require.ErrorContains(t, tryHost(t, dir, func(c *Config) { c.WALDir = wal }), "start without --wal-dir")
-	path := filepath.Join(dir, stampFile)
+	path := filepath.Join(dir, identityFile)
 	good, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(path, []byte(`{"format": 99}`), 0o600))
@@ -74,7 +74,7 @@ func TestNumberOfStepWorkersMayChangeAcrossRestarts(t *testing.T) {
 		c.converged(2, want, c.nodes[0])
 		// raft.json must have the new number of step workers, because older releases read it from
 		// there.
-		b, err := os.ReadFile(filepath.Join(c.nodes[0].dir, stampFile))
+		b, err := os.ReadFile(filepath.Join(c.nodes[0].dir, identityFile))
 		require.NoError(t, err)
 		require.Contains(t, string(b), fmt.Sprintf(`"step_workers": %d`, workers))
 	}
@@ -92,7 +92,7 @@ func TestDirectoryIsReinitializedAfterCrashDuringFirstStart(t *testing.T) {
 	// Simulate a crash during the first start: raft.json is not marked complete, and Dragonboat's
 	// flag file is torn.
 	cfg := Config{MemberID: 1, DeploymentID: testClusterID, WALDir: wal}
-	require.NoError(t, writeStamp(dir, cfg.stamp()))
+	require.NoError(t, writeIdentity(dir, cfg.identity()))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, hostElement, inside.FlagFile), []byte{1}, 0o600))
 	require.NoError(t, tryHost(t, dir, with))
 	// Once the log has been used, a torn flag file is an error, and the directory is not reset.

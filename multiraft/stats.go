@@ -71,7 +71,7 @@ func (h *Host) Stats() Stats {
 	}
 	h.replicas.Range(func(_, value any) bool {
 		r := value.(*replica)
-		if from, commit := r.applyingFrom.Load(), r.commit.Load(); r.applying.Stands() > 0 && commit >= from {
+		if from, commit := r.applyingFrom.Load(), r.commit.Load(); r.applying.Stalled() > 0 && commit >= from {
 			s.Unapplied += commit - from + 1
 		}
 		return true
@@ -108,7 +108,7 @@ func (h *Host) Stands() (what string, long time.Duration) {
 	}
 	h.replicas.Range(func(_, value any) bool {
 		r := value.(*replica)
-		if d := r.applying.Stands(); d > long {
+		if d := r.applying.Stalled(); d > long {
 			what, long = fmt.Sprintf("applying the log of shard %d", r.shard), d
 		}
 		return true

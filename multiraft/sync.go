@@ -29,7 +29,7 @@ func (m *machine) defersSync() bool {
 }
 
 func (m *machine) Sync() error {
-	if m.r.broken.Load() {
+	if m.r.failed.Load() {
 		return nil // skipping the sync is safe, because logDB rejects the snapshot that follows
 	}
 	if !m.defersSync() {
@@ -38,32 +38,32 @@ func (m *machine) Sync() error {
 		}
 	}
 	// Wait for free disk space, because Dragonboat writes a snapshot's files next.
-	m.r.host.cfg.Room()
+	m.r.host.cfg.AwaitSnapshotSpace()
 	return nil
 }
 
 // syncBeforeRecord does the sync that Sync may have skipped. It reports whether the snapshot may be
 // recorded.
 func (m *machine) syncBeforeRecord() bool {
-	if !m.r.broken.Load() && m.sm.SyncInBackground() != nil && m.syncExclusively() != nil {
+	if !m.r.failed.Load() && m.sm.SyncInBackground() != nil && m.syncExclusively() != nil {
 		return false
 	}
-	return !m.r.broken.Load()
+	return !m.r.failed.Load()
 }
 
 // syncExclusively calls the state machine's Sync. It returns only errors that end the process.
 func (m *machine) syncExclusively() error {
 	m.exclusive.Lock()
 	defer m.exclusive.Unlock()
-	if m.r.broken.Load() {
+	if m.r.failed.Load() {
 		return nil
 	}
 	index := max(m.r.applied.Load(), m.installed.Load())
 	switch err := m.sm.Sync(); {
 	case err == nil:
 		m.synced.Store(index)
-	case errors.Is(err, ErrBroken):
-		m.r.markBroken("sync", err)
+	case errors.Is(err, ErrFailed):
+		m.r.markFailed("sync", err)
 	default:
 		return m.fail("sync", err)
 	}
@@ -89,7 +89,7 @@ func (h *Host) flushPeriodically() {
 			if !timeutil.Sleep(h.ctx, turn) {
 				return
 			}
-			if r := h.replica(shard); r != nil && r.ready.Load() && !r.broken.Load() {
+			if r := h.replica(shard); r != nil && r.ready.Load() && !r.failed.Load() {
 				r.flush()
 			}
 		}

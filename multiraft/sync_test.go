@@ -15,7 +15,7 @@ import (
 type backgroundDisk struct {
 	*memory
 	background func() error
-	room       func()
+	awaitSpace func()
 	syncErr    error
 	syncs      atomic.Int64
 }
@@ -29,7 +29,7 @@ func (m *backgroundDisk) Sync() error {
 
 // start runs the state machine as the only replica of shard 1, and applies one entry.
 func (m *backgroundDisk) start(t *testing.T) (*cluster, *replica) {
-	c := newTestCluster(t, 1, func(cfg *Config) { cfg.Room = m.room })
+	c := newTestCluster(t, 1, func(cfg *Config) { cfg.AwaitSnapshotSpace = m.awaitSpace })
 	n := c.nodes[0]
 	m.memory = &memory{disk: &disk{filepath.Join(n.dir, "background")}}
 	rc := ReplicaConfig{Shard: 1, Replica: n.id, Initial: map[uint64]uint64{n.id: n.id}, QuickFirstElection: true}
@@ -69,10 +69,10 @@ func TestSyncDecidesAfterAFailedBackgroundSync(t *testing.T) {
 	require.True(t, r.host.compactor.snapshot(r, 0))
 	require.EqualValues(t, 1, m.syncs.Load())
 
-	_, r = (&backgroundDisk{background: fail, syncErr: ErrBroken}).start(t)
+	_, r = (&backgroundDisk{background: fail, syncErr: ErrFailed}).start(t)
 	logs := &logDB{r.host.logs.Load(), r.host}
 	require.ErrorIs(t, logs.SaveSnapshots(snapshotRecord(r)), sm.ErrSnapshotStopped)
-	require.True(t, r.broken.Load())
+	require.True(t, r.failed.Load())
 	require.Zero(t, r.snapshotIndex())
 }
 
@@ -103,7 +103,7 @@ func TestSnapshotWaitsForDiskSpaceWithoutBlockingWrites(t *testing.T) {
 	var waiting atomic.Bool
 	space := make(chan struct{})
 	defer close(space)
-	c, r := (&backgroundDisk{background: func() error { return nil }, room: func() {
+	c, r := (&backgroundDisk{background: func() error { return nil }, awaitSpace: func() {
 		waiting.Store(true)
 		<-space
 	}}).start(t)
@@ -114,7 +114,7 @@ func TestSnapshotWaitsForDiskSpaceWithoutBlockingWrites(t *testing.T) {
 
 // A failed sync leaves the same files as a crash during the sync: a snapshot without a record.
 func TestRestartReplaysTheLogAfterAnUnrecordedSnapshot(t *testing.T) {
-	c, r := (&backgroundDisk{background: func() error { return ErrBroken }, syncErr: ErrBroken}).start(t)
+	c, r := (&backgroundDisk{background: func() error { return ErrFailed }, syncErr: ErrFailed}).start(t)
 	require.False(t, r.host.compactor.snapshot(r, 0))
 	n := c.nodes[0]
 	n.stop()

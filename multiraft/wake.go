@@ -16,7 +16,7 @@ const (
 // each replica is ready or has stopped. This is needed because a worker that is busy with another
 // group can miss the notification that a replica has started.
 func (h *Host) wakeUntilReady(started ...*replica) {
-	retry(backoff.New(minWakeInterval, maxWakeInterval), func() (again bool) {
+	retry(backoff.NewBackoff(minWakeInterval, maxWakeInterval), func() (again bool) {
 		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.stopped.Load() })
 		if len(started) == 0 || h.enter() != nil {
 			return false

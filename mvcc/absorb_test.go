@@ -217,7 +217,8 @@ func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 			require.NoError(t, err)
 		default:
 			k := rapid.SampledFrom(modelKeys).Draw(t, "key")
-			if s = m.store; span.Contains(k) {
+			s = m.store
+			if span.Contains(k) {
 				s = child
 			}
 			m.twin.last++

@@ -125,7 +125,7 @@ func (k *background) step(s *Store) bool {
 		return more
 	case errors.Is(err, ErrClosed) || errors.Is(err, context.Canceled):
 	case errors.Is(err, ErrCorrupt):
-		s.harm(err)
+		s.reportCorruption(err)
 	default:
 		k.engine.log.Warn("background step failed", zap.String("dir", s.dir), zap.Error(err))
 	}

@@ -24,8 +24,8 @@ import (
 // was opened in it therefore stays open across the rename.
 type buildFS struct {
 	vfs.FS
-	// valuesDamaged is called when a blob file is found to be corrupt.
-	valuesDamaged func(name string, err error)
+	// valuesCorrupt is called when a blob file is found to be corrupt.
+	valuesCorrupt func(name string, err error)
 	// count is len(builds). It can be read without the lock.
 	count atomic.Int64
 	// mu is read-locked by each operation that takes a file name, so that no directory is renamed
@@ -196,7 +196,7 @@ func (b *buildFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := b.FS.Open(path, opts...)
 	switch {
 	case strings.HasSuffix(name, valuesSuffix):
-		return openValues(name, f, err, b.valuesDamaged)
+		return openValues(name, f, err, b.valuesCorrupt)
 	case err == nil && strings.HasSuffix(name, tableSuffix):
 		f = tableFile{f}
 	}

@@ -73,7 +73,7 @@ func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 		}},
 		"writes end": {large, minLayers, func(t *testing.T, l *layeredDB) {
 			for range 10 {
-				l.slots.pacer.written.Store(monotime.Now())
+				l.slots.pacer.written.Store(monotime.MonoNow())
 				time.Sleep(quietTime - time.Second)
 			}
 			require.Empty(t, l.started)
@@ -168,7 +168,7 @@ func TestManyReadsStartAPostponedPebbleCompaction(t *testing.T) {
 	require.EqualValues(t, minLayers, layers())
 	eventually(t, "reads have paid", func() bool {
 		// Keep quietTime from triggering the compaction, however slowly the test runs.
-		s.current.Load().slots.pacer.flushed.Store(monotime.After(time.Hour))
+		s.current.Load().slots.pacer.flushed.Store(monotime.MonoAfter(time.Hour))
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		for range 1000 {

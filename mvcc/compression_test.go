@@ -60,7 +60,7 @@ func TestUncompressedValuesAreReadable(t *testing.T) {
 	s := openStore(t, e, "db")
 	want := map[string]string{}
 	for _, k := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i"} {
-		e.writeRate.done.Store(monotime.After(time.Hour))
+		e.writeRate.done.Store(monotime.MonoAfter(time.Hour))
 		want[k] = putLarge(t, s, k, 1)
 	}
 	require.Same(t, block.NoCompression, s.valueCompression.profile())

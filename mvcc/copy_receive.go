@@ -160,7 +160,7 @@ func (s *Store) checkNoCopies(g *generation) error {
 // verifyFile checks the checksum of every block in a table or blob file. It marks no store as
 // corrupt. A manifest needs no check here, because Pebble verifies it while taking a checkpoint.
 func (e *Engine) verifyFile(path string) (err error) {
-	if !inventory.Immutable(path) {
+	if !inventory.IsImmutable(path) {
 		return nil
 	}
 	defer func() {

@@ -75,7 +75,7 @@ func (s *Store) checkpointToSend() (*transfer.Checkpoint, error) {
 	cp.Verify = func(name string) error {
 		err := s.engine.verifyFile(fs.PathJoin(cp.Dir, name))
 		if errors.Is(err, ErrCorrupt) && !errors.Is(err, os.ErrNotExist) && s.current.Load() == g {
-			s.harm(err)
+			s.reportCorruption(err)
 		}
 		return err
 	}

@@ -69,7 +69,7 @@ func (g *generation) mustFreeOwnFiles() bool {
 // dirsThatMayHave implements transfer.Staging.Elsewhere. Files are never shared between clusters,
 // whose stores are in different directories.
 func (s *Store) dirsThatMayHave(f *kvdpb.CopyFile) (dirs []string) {
-	if !inventory.Immutable(f.Name) {
+	if !inventory.IsImmutable(f.Name) {
 		return nil
 	}
 	fs := s.engine.fs

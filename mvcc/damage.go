@@ -26,8 +26,8 @@ func (s *Store) Damage() error {
 	return nil
 }
 
-// harm marks the store as corrupt. Only the first error is logged and reported.
-func (s *Store) harm(err error) {
+// reportCorruption marks the store as corrupt. Only the first error is logged and reported.
+func (s *Store) reportCorruption(err error) {
 	if !s.damage.CompareAndSwap(nil, &err) {
 		return
 	}
@@ -49,7 +49,7 @@ func (s *Store) harm(err error) {
 func (s *Store) backgroundError(err error) {
 	switch err = diskError("background work", err); {
 	case errors.Is(err, ErrCorrupt):
-		s.harm(err)
+		s.reportCorruption(err)
 	case errors.Is(err, syscall.ENOSPC):
 		// The disk is full. Pebble has discarded its partial output and will retry. The
 		// internal/disk/retryfs package makes the retry wait for disk space.

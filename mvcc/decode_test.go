@@ -18,7 +18,7 @@ func TestNewerSnapshotStreamVersionIsNotReportedAsCorruption(t *testing.T) {
 		"kvd-mvcc-stream-2\n": true, "kvd-mvcc-stream-0\n": false, "kvd-mvcc-strudel-2\n": false, "kvd-mvcc-stream-x\n": false,
 	} {
 		err := (&frameReader{r: strings.NewReader(header + "rest of it")}).header()
-		var unknown *protocheck.Error
+		var unknown *protocheck.UnknownFieldError
 		require.Equal(t, newer, errors.As(err, &unknown), "%q: %v", header, err)
 		require.Equal(t, !newer, errors.Is(err, ErrCorrupt), "%q: %v", header, err)
 	}

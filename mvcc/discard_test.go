@@ -64,7 +64,7 @@ func (f heldFile) Close() error {
 func TestStoreThatWillBeDeletedClosesOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := &crowdedDisk{FS: vfs.NewMem()}
-		e, damaged := damageEngine(t, retryfs.New(disk, retryfs.Relief{Full: func(bool) {
+		e, damaged := damageEngine(t, retryfs.NewRetrying(disk, retryfs.Relief{Full: func(bool) {
 			for disk.full() {
 				time.Sleep(time.Second)
 			}

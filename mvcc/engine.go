@@ -120,12 +120,12 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	if opts.FS == nil {
 		opts.FS = vfs.Default
 	}
-	e := &Engine{opts: opts, fs: newBuildFS(bufferedfs.New(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
+	e := &Engine{opts: opts, fs: newBuildFS(bufferedfs.NewBuffered(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
 		gcGroupKeys: defaultGCGroupKeys}
 	if e.log == nil {
 		e.log = zap.NewNop()
 	}
-	e.fs.valuesDamaged = e.valuesDamaged
+	e.fs.valuesCorrupt = e.valuesCorrupt
 	e.mu.stores = make(map[*Store]struct{})
 	e.mu.ahead = make(map[string]*earlyStore)
 	e.stats.init()

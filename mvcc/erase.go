@@ -66,7 +66,7 @@ func (g *generation) erase(ctx context.Context) error {
 	if err := s.flushWithin(ctx, g); err != nil {
 		return err
 	}
-	if err := pebbleerase.Tables(g.db, Comparer, func() error { return g.compactTables(ctx, false) }); err != nil {
+	if err := pebbleerase.EraseDeletedRows(g.db, Comparer, func() error { return g.compactTables(ctx, false) }); err != nil {
 		return fmt.Errorf("rewrite tables: %w", err)
 	}
 	if err := g.eraseBlobs(ctx); err != nil {

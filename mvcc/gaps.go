@@ -88,7 +88,8 @@ func (l gapList) without(changes []liveChange) gapList {
 		left.span.End, right.span.Start = created.Start, created.End
 		var sides gapList
 		for _, g := range []*gap{&left, &right} {
-			if g.rows /= 2; g.worthKeeping() {
+			g.rows /= 2
+			if g.worthKeeping() {
 				sides = append(sides, g)
 			}
 		}
@@ -260,7 +261,8 @@ func (f *gapFinder) visit(key []byte, mod int64, row []byte) (bool, error) {
 // A nil key stands for the end of the scanned span.
 func (f *gapFinder) endRun(key []byte) {
 	rows := f.rows
-	if f.rows = 0; rows < minGapRows {
+	f.rows = 0
+	if rows < minGapRows {
 		return
 	}
 	span, below, above := f.span, f.live, key

@@ -77,7 +77,8 @@ func (sn *Snapshot) HashPart(ctx context.Context, span keyspace.Span, from, rev,
 		if err != nil {
 			return 0, nil, err
 		}
-		if maxBytes -= int64(len(row)); mod > from {
+		maxBytes -= int64(len(row))
+		if mod > from {
 			valid = it.Next()
 		} else {
 			valid = it.NextPrefix() // The key's older versions are not part of the hash.

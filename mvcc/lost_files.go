@@ -45,7 +45,7 @@ func (s *Store) checkLostFiles() {
 	switch loss := g.files.Check(); {
 	case len(loss) == 0:
 	case loss.Only(tableSuffix, valuesSuffix):
-		s.harm(corruptf("%s", loss))
+		s.reportCorruption(corruptf("%s", loss))
 	default:
 		s.fail(corruptf("%s", loss))
 	}
@@ -55,7 +55,7 @@ func (s *Store) checkLostFiles() {
 // It is not Pebble's corruption error, which is fatal for blob files (valuesFile).
 func (s *Store) fileResized(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrCorrupt, cause)
-	s.harm(err)
+	s.reportCorruption(err)
 	return err
 }
 
@@ -78,7 +78,7 @@ func (f storeFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 // Create implements vfs.FS.
 func (f storeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, category)
-	if !inventory.Missing(err) || f.PathDir(name) != f.dir {
+	if !inventory.IsMissing(err) || f.PathDir(name) != f.dir {
 		return file, err
 	}
 	err = fmt.Errorf("%w: %w", ErrCorrupt, err)

@@ -114,7 +114,7 @@ func (s *Store) freeSpareMemtable(now time.Time) {
 		return
 	}
 	defer g.release()
-	if !s.engine.writeRate.active(now) || time.Duration(monotime.Of(now)-g.slots.pacer.flushed.Load()) >= spareLifetime {
+	if !s.engine.writeRate.active(now) || time.Duration(monotime.MonoOf(now)-g.slots.pacer.flushed.Load()) >= spareLifetime {
 		pebblemem.FreeSpareMemtable(g.db)
 	}
 }

@@ -90,7 +90,7 @@ func TestStoreWithSmallValuesCollectsMoreFlushesOfSmallerMemtables(t *testing.T)
 			require.Contains(t, string(options), fmt.Sprintf("lbase_max_bytes=%d\n", tt.base))
 
 			now := time.Now()
-			g.slots.pacer.written.Store(monotime.Of(now))
+			g.slots.pacer.written.Store(monotime.MonoOf(now))
 			for _, layers := range []int64{tt.most - 1, tt.most} {
 				due, _ := g.slots.pacer.due(now, (&layeredDB{layers: int32(layers), bytes: 100 * mib}).Metrics())
 				require.Equal(t, layers == tt.most, due, "with %d sublevels", layers)

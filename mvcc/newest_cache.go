@@ -36,7 +36,7 @@ import (
 // The alternative, a separate row on disk for each key's newest version, would make every put write
 // its value twice.
 type newestCache struct {
-	room *newestCacheBudget
+	budget *newestCacheBudget
 	// committing is held while a batch is committed, and while a new cache page takes its snapshot
 	// and registers for updates. The page therefore misses no write.
 	committing sync.Mutex
@@ -100,8 +100,8 @@ const (
 	pageIdle = time.Minute
 )
 
-func newNewestCache(room *newestCacheBudget) *newestCache {
-	p := &newestCache{room: room}
+func newNewestCache(space *newestCacheBudget) *newestCache {
+	p := &newestCache{budget: space}
 	p.mu.byEnd = btree.NewG(16, func(a, b pageAt) bool { return bytes.Compare(a.end, b.end) < 0 })
 	return p
 }
@@ -148,13 +148,13 @@ func (p *newestCache) fromLocked(key []byte) (found *page) {
 func (p *newestCache) addLocked(pg *page) {
 	p.mu.byEnd.ReplaceOrInsert(pageAt{pg.span.End, pg})
 	p.pages.Add(1)
-	p.room.used.Add(pg.bytes)
+	p.budget.used.Add(pg.bytes)
 }
 
 func (p *newestCache) removeLocked(pg *page) {
 	p.mu.byEnd.Delete(pageAt{end: pg.span.End})
 	p.pages.Add(-1)
-	p.room.used.Add(-pg.bytes)
+	p.budget.used.Add(-pg.bytes)
 }
 
 func (p *newestCache) removeIf(goes func(*page) bool) {
@@ -202,8 +202,8 @@ func (p *newestCache) written(key []byte, mod int64, value []byte) {
 	if pg == nil || !pg.span.Contains(key) {
 		return
 	}
-	used := p.room.used.Add(pg.set(newCachedRow(key, mod, value)))
-	if pg.unread.Add(1) > maxPageKeys || len(pg.rows) >= maxPageKeys || used > p.room.limit {
+	used := p.budget.used.Add(pg.set(newCachedRow(key, mod, value)))
+	if pg.unread.Add(1) > maxPageKeys || len(pg.rows) >= maxPageKeys || used > p.budget.limit {
 		p.removeLocked(pg)
 	}
 }
@@ -218,10 +218,10 @@ type newestCacheBudget struct {
 	looked atomic.Pointer[time.Time]
 }
 
-// roomForPage reports whether the memory budget of the newest-version caches allows another page.
+// hasSpaceForPage reports whether the memory budget of the newest-version caches allows another page.
 // An eighth of the budget is reserved for the growth of existing pages. If the budget is used up,
-// roomForPage evicts idle pages, at most once per pageIdle.
-func (e *Engine) roomForPage() bool {
+// hasSpaceForPage evicts idle pages, at most once per pageIdle.
+func (e *Engine) hasSpaceForPage() bool {
 	r := &e.newestCacheBudget
 	if r.used.Load() < r.limit-r.limit/8 {
 		return true
@@ -355,9 +355,9 @@ func (sn *Snapshot) list(ctx context.Context, span keyspace.Span, rev int64, noV
 	if err := sn.readable(rev); err != nil {
 		return err
 	}
-	var room [maxPageKeys]*cachedRow
+	var space [maxPageKeys]*cachedRow
 	for span = span.Intersect(keyspace.All()); !span.Empty(); {
-		part, rows, known := sn.g.newestCache.first(sn, span, sn.upTo(rev), room[:0])
+		part, rows, known := sn.g.newestCache.first(sn, span, sn.upTo(rev), space[:0])
 		if !known {
 			if more, err := sn.listStored(ctx, part, rev, noValues, fn); err != nil || !more {
 				return err
@@ -416,7 +416,7 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 // returns the page's end key, or nil if it added no page.
 func (g *generation) fillPage(start []byte) (end []byte) {
 	p := g.newestCache
-	if !g.store.engine.roomForPage() || !p.committing.TryLock() {
+	if !g.store.engine.hasSpaceForPage() || !p.committing.TryLock() {
 		return nil
 	}
 	sn := g.store.NewSnapshot()
@@ -435,7 +435,8 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 			filled.span.End = bytes.Clone(key)
 			return false, nil
 		}
-		if read += rowBytes + len(key) + len(row); !isTombstone(row) {
+		read += rowBytes + len(key) + len(row)
+		if !isTombstone(row) {
 			filled.set(newCachedRow(key, mod, row))
 		}
 		return true, nil
@@ -448,7 +449,8 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 		return nil
 	}
 	// Ignore the error here. A read that needs the corrupt data will report it.
-	if p.removeLocked(begun); err != nil {
+	p.removeLocked(begun)
+	if err != nil {
 		return nil
 	}
 	for _, r := range begun.rows {

@@ -165,7 +165,7 @@ func TestKeysAreCachedWhenReadAndEvictedWhenNoLongerRead(t *testing.T) {
 	require.InDelta(t, all/2, e.newestCacheBudget.used.Load(), float64(all/10))
 	for _, stay := range []bool{true, false} {
 		e.newestCacheBudget.looked.Store(nil)
-		require.False(t, e.roomForPage())
+		require.False(t, e.hasSpaceForPage())
 		require.Equal(t, stay, g.newestCache.pages.Load() > 0)
 	}
 }

@@ -259,7 +259,8 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 		if size >= reclaimChunkBytes {
 			bounds, size = append(bounds, slices.Clone(t.Smallest.UserKey)), 0
 		}
-		if size += t.Size; regroup {
+		size += t.Size
+		if regroup {
 			toRegroup[len(bounds)-1] = append(toRegroup[len(bounds)-1], t)
 			size += uint64(g.layout.deepTableBytes()) // estimate of the table's values in blob files
 		}

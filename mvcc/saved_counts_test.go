@@ -129,7 +129,8 @@ func TestKeyCountsAreSavedAgainAfterOversizedBucketIsSplit(t *testing.T) {
 			}
 			require.NoError(t, s.rememberCounts(t.Context()))
 			require.False(t, s.current.Load().kept.Load().refined)
-			if refine(t, s); !c.orderly {
+			refine(t, s)
+			if !c.orderly {
 				for s.needsWork() {
 					s.engine.keeper.step(s)
 				}
@@ -213,7 +214,8 @@ func TestSavedKeyCountsAreUpdatedOrIgnoredAfterCrash(t *testing.T) {
 			e, err = NewEngine(EngineOptions{FS: crashed, NoBackground: true})
 			require.NoError(t, err)
 			defer func() { require.NoError(t, e.Close()) }()
-			if s = openStore(t, e, "s"); c.unknown {
+			s = openStore(t, e, "s")
+			if c.unknown {
 				requireUnknown(t, s)
 				return
 			}

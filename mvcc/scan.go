@@ -89,16 +89,16 @@ func (b *bulkReads) begin(e *Engine) {
 	}
 	// Pebble charges memtables to the block cache, so subtract their size from the unused capacity
 	// too.
-	room := e.cache.MaxSize() - e.cache.Size() - bulkCacheGrowth
+	space := e.cache.MaxSize() - e.cache.Size() - bulkCacheGrowth
 	for _, s := range e.stores() {
 		if g := s.current.Load(); g != nil && g.acquire() {
 			m := g.db.Metrics()
-			room -= int64(m.MemTable.Size + m.MemTable.ZombieSize)
+			space -= int64(m.MemTable.Size + m.MemTable.ZombieSize)
 			g.release()
 		}
 	}
-	if room > 0 {
-		b.release = e.cache.Reserve(int(room))
+	if space > 0 {
+		b.release = e.cache.Reserve(int(space))
 	}
 }
 

@@ -283,14 +283,14 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 	if m, ok := db.(measuredDB); ok && !d.slots.neverDelay {
 		d.pacer.metrics = m.Metrics
 	}
-	d.pacer.flushed.Store(monotime.Now())
+	d.pacer.flushed.Store(monotime.MonoNow())
 	d.pacer.reset()
 	d.slots.mu.dbs = append(d.slots.mu.dbs, d)
 }
 
 // flushed notes that a memtable was flushed. It is called under pebble's locks.
 func (d *dbSlots) flushed() {
-	d.pacer.flushed.Store(monotime.Now())
+	d.pacer.flushed.Store(monotime.MonoNow())
 	if !d.reconsider() {
 		d.pacer.reset()
 	}

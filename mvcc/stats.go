@@ -61,8 +61,8 @@ const (
 )
 
 func (s *engineStats) init() {
-	s.commits = histogram.New(lowestCommit, commitBuckets)
-	s.collections = histogram.New(lowestCollection, collectionBuckets)
+	s.commits = histogram.NewHistogram(lowestCommit, commitBuckets)
+	s.collections = histogram.NewHistogram(lowestCollection, collectionBuckets)
 }
 
 // committed counts a batch that was committed.
@@ -144,7 +144,8 @@ func (s *Store) compactionEnded(i pebble.CompactionInfo) {
 	if c := s.engine.log.Check(zap.DebugLevel, "compacted tables"); c != nil {
 		read, from := 0, -1
 		for _, l := range i.Input {
-			if read += len(l.Tables); from < 0 {
+			read += len(l.Tables)
+			if from < 0 {
 				from = l.Level
 			}
 		}

@@ -215,7 +215,7 @@ func (s *Store) acquire() (*generation, error) {
 // fail marks the store as failed, so that it rejects all further writes.
 func (s *Store) fail(err error) {
 	if errors.Is(err, ErrCorrupt) {
-		s.harm(err)
+		s.reportCorruption(err)
 	}
 	if err != nil && s.failed.CompareAndSwap(nil, &err) {
 		close(s.failing)

@@ -153,7 +153,7 @@ func (f *frameReader) header() error {
 		return fmt.Errorf("read header: %w", err)
 	}
 	if digit := got[streamDigit]; digit > streamHeader[streamDigit] && digit <= '9' && string(got[:streamDigit]) == streamHeader[:streamDigit] {
-		return &protocheck.Error{What: fmt.Sprintf("a replica stream of version %c", digit)}
+		return &protocheck.UnknownFieldError{What: fmt.Sprintf("a replica stream of version %c", digit)}
 	}
 	if string(got) != streamHeader {
 		return corruptf("not a replica stream: it begins with %q", got)

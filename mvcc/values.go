@@ -115,10 +115,10 @@ type blobRewrites struct {
 
 // blobRewriteEnded handles the end of a blob file rewrite, and marks the store as corrupt if the
 // rewrite found corruption. Otherwise the corruption could go unreported. Pebble drops the error,
-// and Engine.valuesDamaged cannot find a store that is still being opened.
+// and Engine.valuesCorrupt cannot find a store that is still being opened.
 func (s *Store) blobRewriteEnded(i pebble.BlobFileRewriteInfo) {
 	if errors.Is(i.Err, ErrCorrupt) {
-		s.harm(i.Err)
+		s.reportCorruption(i.Err)
 	}
 	s.rewrites.ended(i)
 }
@@ -196,24 +196,24 @@ type valuesFile struct {
 	vfs.File
 	name string
 	size int64
-	// damaged is called when corruption is found.
-	damaged func(name string, err error)
+	// onCorrupt is called when corruption is found.
+	onCorrupt func(name string, err error)
 }
 
 // valuesFooter is the length of a blob file's footer, in bytes.
 const valuesFooter = 38
 
 func openValues(name string, f vfs.File, err error, damaged func(string, error)) (vfs.File, error) {
-	v := &valuesFile{File: f, name: name, damaged: damaged}
+	v := &valuesFile{File: f, name: name, onCorrupt: damaged}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, v.harm("it is gone")
+		return nil, v.reportCorruption("it is gone")
 	}
 	if err != nil {
 		return nil, err
 	}
 	info, err := f.Stat()
 	if err == nil && info.Size() < valuesFooter {
-		err = v.harm("it was cut short")
+		err = v.reportCorruption("it was cut short")
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -222,9 +222,9 @@ func openValues(name string, f vfs.File, err error, damaged func(string, error))
 	return v, nil
 }
 
-func (f *valuesFile) harm(what string) error {
+func (f *valuesFile) reportCorruption(what string) error {
 	err := corruptf("%s: %s", f.name, what)
-	f.damaged(f.name, err)
+	f.onCorrupt(f.name, err)
 	return err
 }
 
@@ -233,17 +233,17 @@ func (f *valuesFile) ReadAt(p []byte, at int64) (int, error) {
 	n, err := f.File.ReadAt(p, at)
 	switch {
 	case errors.Is(err, syscall.EIO):
-		return n, fmt.Errorf("%w: %w", f.harm("a block cannot be read"), err)
+		return n, fmt.Errorf("%w: %w", f.reportCorruption("a block cannot be read"), err)
 	case err != nil && n < len(p):
-		return n, f.harm("it was cut short")
+		return n, f.reportCorruption("it was cut short")
 	case at == f.size-valuesFooter:
 		if crc(p[4:]) != binary.LittleEndian.Uint32(p) {
-			return 0, f.harm("its end is damaged")
+			return 0, f.reportCorruption("its end is damaged")
 		}
 	case len(p) >= block.TrailerLen:
 		end := len(p) - block.TrailerLen + 1
 		if crc(p[:end]) != binary.LittleEndian.Uint32(p[end:]) {
-			return 0, f.harm(fmt.Sprintf("the block at byte %d is damaged", at))
+			return 0, f.reportCorruption(fmt.Sprintf("the block at byte %d is damaged", at))
 		}
 	}
 	return n, err
@@ -256,11 +256,11 @@ func crc(b []byte) uint32 {
 	return (sum>>15 | sum<<17) + 0xa282ead8
 }
 
-// valuesDamaged marks the store that contains the named blob file as corrupt.
-func (e *Engine) valuesDamaged(name string, err error) {
+// valuesCorrupt marks the store that contains the named blob file as corrupt.
+func (e *Engine) valuesCorrupt(name string, err error) {
 	for _, s := range e.stores() {
 		if strings.HasPrefix(name, s.dir+"/") {
-			s.harm(err)
+			s.reportCorruption(err)
 		}
 	}
 }

@@ -369,7 +369,8 @@ func (w *walker) readAhead(ctx context.Context, empty <-chan *versionChunk, fill
 			}
 			row = row[:len(row)-len(v.value)]
 		}
-		if c.add(key, mod, row); !c.full() {
+		c.add(key, mod, row)
+		if !c.full() {
 			return true, nil
 		}
 		filled <- c

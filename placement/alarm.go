@@ -32,9 +32,9 @@ func (u *updater) updateAndWait(ctx context.Context, change any) error {
 	return u.Barrier(ctx)
 }
 
-// StandingAlarms returns the active alarms as applied by this member. The caller must not modify
+// ActiveAlarms returns the active alarms as applied by this member. The caller must not modify
 // them.
-func (n *Node) StandingAlarms() []*kvdpb.Alarm { return n.View().Alarms }
+func (n *Node) ActiveAlarms() []*kvdpb.Alarm { return n.View().Alarms }
 
 // Downgrade returns the downgrade target version, or an empty string.
 func (n *Node) Downgrade() string { return n.View().Downgrade.GetTarget() }

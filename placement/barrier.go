@@ -29,12 +29,12 @@ func (l *local) AwaitOldest(ctx context.Context) error {
 // raiseToOldest raises the level to version.Oldest. The members that respond record the level
 // first, and the others when they apply the rise.
 func (r *raiser) raiseToOldest(ctx context.Context, v *clusterstate.View) error {
-	if err := r.cfg.Stamp(version.Oldest); err != nil {
+	if err := r.cfg.RecordLevel(version.Oldest); err != nil {
 		return fmt.Errorf("mark the data directory with level %d: %w", version.Oldest, err)
 	}
 	incarnation := newIncarnation(version.Oldest)
 	missing := func(m MemberLevel) bool { return m.Err != nil && !m.neverJoined() }
-	if slices.ContainsFunc(r.askLevels(ctx, v, version.Oldest), missing) && v.Level() < version.Level7 {
+	if slices.ContainsFunc(r.queryLevels(ctx, v, version.Oldest), missing) && v.Level() < version.Level7 {
 		incarnation = version.MarkIncarnation(incarnation)
 	}
 	return r.proposeRise(ctx, v, version.Oldest, incarnation)
@@ -80,6 +80,6 @@ func (r *raiser) mustTakeOver() bool {
 	if v.Level() >= version.Oldest || sequencer == nil || !votes || !replication.IsQuorum(len(connected), len(voters)) {
 		return false
 	}
-	report, err := r.askLevel(ctx, sequencer, &kvdpb.LevelRequest{})
+	report, err := r.queryLevel(ctx, sequencer, &kvdpb.LevelRequest{})
 	return err == nil && version.Level(report.Newest) < version.Newest
 }

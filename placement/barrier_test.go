@@ -52,7 +52,7 @@ func TestQuorumRaisesLevelToOldestDespiteSetting(t *testing.T) {
 			for id := range c.disks {
 				v := c.node(id).View()
 				require.Equal(t, version.Oldest, v.Level())
-				require.Equal(t, version.Oldest, c.stamped(id))
+				require.Equal(t, version.Oldest, c.recordedLevel(id))
 				require.NotZero(t, v.Incarnation)
 				require.Equal(t, level < version.Level7, version.IncarnationMarked(v.Incarnation))
 			}
@@ -85,7 +85,7 @@ func TestDirectoryIsNotMarkedWithoutQuorum(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.restartAt(version.Level5, true, 1)
 		require.ErrorIs(t, c.node(1).AwaitOldest(ctx), context.DeadlineExceeded)
-		require.Zero(t, c.stamped(1))
+		require.Zero(t, c.recordedLevel(1))
 	})
 }
 

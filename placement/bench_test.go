@@ -74,7 +74,7 @@ func BenchmarkAnswer(b *testing.B) {
 	var frame []byte
 	for b.Loop() {
 		number++
-		frame = sequencer.AppendAsk(frame[:0], &sequencer.Ask{Incarnation: 5, Number: number, Count: 1})
+		frame = sequencer.AppendRequest(frame[:0], &sequencer.Request{Incarnation: 5, Number: number, Count: 1})
 		n.HandleFrame(2, frame)
 	}
 }

@@ -96,13 +96,13 @@ func (c *cluster) boot(id uint64) *Node {
 			ReadMode: c.mode,
 			RaiseTo:  c.raiseTo,
 			Removal:  c.judge(id),
-			Stamp: func(l version.Level) error {
+			RecordLevel: func(l version.Level) error {
 				c.mu.Lock()
 				defer c.mu.Unlock()
 				c.mu.stamps[id] = max(c.mu.stamps[id], l)
 				return nil
 			},
-			Stamped: func() version.Level { return c.stamped(id) },
+			RecordedLevel: func() version.Level { return c.recordedLevel(id) },
 			// Each member's clock has a different origin.
 			Clock:  func() time.Duration { return time.Since(c.start) + time.Duration(id)*1000*time.Hour },
 			Logger: log.With(zap.Uint64("member", id)),
@@ -123,9 +123,9 @@ func newTestNode(cfg Config) (*Node, error) {
 	if cfg.Removal == nil {
 		cfg.Removal = func(context.Context, uint64) (*Refusal, error) { return nil, nil }
 	}
-	if cfg.Stamp == nil {
-		cfg.Stamp = func(version.Level) error { return nil }
-		cfg.Stamped = func() version.Level { return version.Newest }
+	if cfg.RecordLevel == nil {
+		cfg.RecordLevel = func(version.Level) error { return nil }
+		cfg.RecordedLevel = func() version.Level { return version.Newest }
 	}
 	cfg.Accepts = func(context.Context, uint64) bool { return true }
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
@@ -139,7 +139,7 @@ func oldestInit(t testing.TB, members int) *kvdpb.PlacementInit {
 	return first
 }
 
-func (c *cluster) stamped(id uint64) version.Level {
+func (c *cluster) recordedLevel(id uint64) version.Level {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.stamps[id]

@@ -89,7 +89,7 @@ func (w *leaderWatch) outageBegan() time.Time {
 }
 
 // dateInherited returns timestamps for the revisions that earlier sequencers left without one.
-func (h *historyKeeper) dateInherited(v *clusterstate.View) (all []clusterstate.Moment) {
+func (h *historyKeeper) dateInherited(v *clusterstate.View) (all []clusterstate.PointInTime) {
 	seq := h.sequencing.seq
 	inherited, predecessor := seq.Inherited(), seq.Predecessor()
 	last, _ := v.Times().Newest()
@@ -114,27 +114,28 @@ func (h *historyKeeper) dateInherited(v *clusterstate.View) (all []clusterstate.
 		noLaterThan(h.cfg.LastWrite)
 	default:
 		noLaterThan(h.cfg.Raft.HeardFrom(predecessor.Member))
-		resp := h.askPredecessor(predecessor.Member)
-		if noLaterThan(time.UnixMilli(resp.GetUnixMillis())); resp.GetIncarnation() != predecessor.Incarnation {
+		resp := h.queryPredecessor(predecessor.Member)
+		noLaterThan(time.UnixMilli(resp.GetUnixMillis()))
+		if resp.GetIncarnation() != predecessor.Incarnation {
 			noLaterThan(time.UnixMilli(resp.GetPreviousRunMillis()))
 		}
 		for _, m := range resp.GetUnrecorded() {
 			if m.Revision > last.Revision && m.Revision <= inherited && m.UnixMillis > 0 {
-				last = clusterstate.Moment{Revision: m.Revision, UnixMillis: m.UnixMillis}
+				last = clusterstate.PointInTime{Revision: m.Revision, UnixMillis: m.UnixMillis}
 				all = append(all, last)
 			}
 		}
 	}
 	if last.Revision < inherited {
 		at := max(stopped.Add(-recordingDelay).UnixMilli(), min(last.UnixMillis, time.Now().UnixMilli()))
-		all = append(all, clusterstate.Moment{Revision: inherited, UnixMillis: at})
+		all = append(all, clusterstate.PointInTime{Revision: inherited, UnixMillis: at})
 	}
 	return all
 }
 
-// askPredecessor returns the report of the previous sequencer's member, or nil if it does not
+// queryPredecessor returns the report of the previous sequencer's member, or nil if it does not
 // respond.
-func (h *historyKeeper) askPredecessor(member uint64) *kvdpb.LastWriteResponse {
+func (h *historyKeeper) queryPredecessor(member uint64) *kvdpb.LastWriteResponse {
 	ctx, cancel := context.WithTimeout(h.ctx, timestampInterval)
 	defer cancel()
 	_, term := h.cfg.Raft.Leader()

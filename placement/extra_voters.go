@@ -130,7 +130,8 @@ type voterTally struct {
 }
 
 func (t *voterTally) add(m *kvdpb.Member, running bool) {
-	if t.all++; running {
+	t.all++
+	if running {
 		t.running++
 	}
 	if m.Zone != "" {

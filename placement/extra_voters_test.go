@@ -44,7 +44,8 @@ func TestExtraVotersRestoreFaultTolerance(t *testing.T) {
 				if tc.zones != "" {
 					m.Zone = tc.zones[i : i+1]
 				}
-				if members = append(members, m); strings.ContainsRune("vVeE", role) {
+				members = append(members, m)
+				if strings.ContainsRune("vVeE", role) {
 					inRaft[id] = id
 				}
 			}

@@ -79,7 +79,7 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 		if clusterstate.ReplicasOn(v.Map.All(), m.Id) > 0 {
 			continue // wait until the member's last shard replica is dropped, which triggers another step
 		}
-		if v.SeatsOn(m.Id) > 0 {
+		if v.TenantMembersOn(m.Id) > 0 {
 			waiting = true // the member needs the tenant records until all tenants have left it
 			continue
 		}

@@ -44,7 +44,7 @@ type historyKeeper struct {
 	noted, forgotten time.Time
 	// inherited holds the timestamps of earlier sequencers' revisions until they are recorded.
 	// epoch is the last epoch for which they were determined.
-	inherited []clusterstate.Moment
+	inherited []clusterstate.PointInTime
 	epoch     uint64
 }
 
@@ -96,7 +96,8 @@ func (h *historyKeeper) keep(v *clusterstate.View) (undated bool) {
 		due = due[:n-1] // this second may get more revisions
 	}
 	if interval := v.TimestampInterval(); interval > timestampInterval && len(due) > 0 && len(h.inherited) == 0 {
-		if due = due[len(due)-1:]; now.Sub(h.noted) < interval-timestampInterval/2 {
+		due = due[len(due)-1:]
+		if now.Sub(h.noted) < interval-timestampInterval/2 {
 			due = nil
 		}
 	}
@@ -121,20 +122,20 @@ func (h *historyKeeper) keep(v *clusterstate.View) (undated bool) {
 // timestamps returns the timestamps of the revisions above recorded, in revision order: the
 // inherited ones and this process's own. Revisions that no sequencer assigned, such as those of a
 // restore, get the current time.
-func (s *sequencing) timestamps(recorded int64, inherited []clusterstate.Moment) []clusterstate.Moment {
+func (s *sequencing) timestamps(recorded int64, inherited []clusterstate.PointInTime) []clusterstate.PointInTime {
 	revision, serving := s.seq.Newest()
 	all := slices.Concat(inherited, s.seq.Timestamps(recorded))
-	all = slices.DeleteFunc(all, func(m clusterstate.Moment) bool { return m.Revision <= recorded })
-	slices.SortStableFunc(all, func(a, b clusterstate.Moment) int { return cmp.Compare(a.Revision, b.Revision) })
+	all = slices.DeleteFunc(all, func(m clusterstate.PointInTime) bool { return m.Revision <= recorded })
+	slices.SortStableFunc(all, func(a, b clusterstate.PointInTime) int { return cmp.Compare(a.Revision, b.Revision) })
 	if n := len(all); serving && revision > recorded && (n == 0 || revision > all[n-1].Revision) {
-		all = append(all, clusterstate.Moment{Revision: revision, UnixMillis: time.Now().UnixMilli()})
+		all = append(all, clusterstate.PointInTime{Revision: revision, UnixMillis: time.Now().UnixMilli()})
 	}
 	return all
 }
 
 // recordTimestamps proposes timestamps in order. It stops at the first failure, because the cluster
 // state ignores a timestamp once it has that of a later revision.
-func recordTimestamps(ctx context.Context, u *updater, all []clusterstate.Moment) error {
+func recordTimestamps(ctx context.Context, u *updater, all []clusterstate.PointInTime) error {
 	for _, m := range all {
 		cmd := &kvdpb.KeepHistory{Revision: m.Revision, UnixMillis: m.UnixMillis}
 		if _, _, err := u.proposeUpdate(ctx, clusterstate.Command(cmd)); err != nil {

@@ -49,7 +49,7 @@ type hostMember struct {
 func newHosts(t *testing.T) *hosts {
 	h := &hosts{t: t, dir: t.TempDir(), members: map[string]*hostMember{}}
 	for i, name := range []string{"a", "b", "c"} {
-		h.members[name] = &hostMember{name: name, addr: loopback.Address(t)}
+		h.members[name] = &hostMember{name: name, addr: loopback.LoopbackAddress(t)}
 		if i > 0 {
 			h.flags += ","
 		}
@@ -289,7 +289,7 @@ func TestSequencerSurvivesHandoverCrashAndRestartOnRealRaft(t *testing.T) {
 			g, err := h.members[name].node.Current(ctx)
 			require.NoError(t, err)
 			require.Equal(t, next-1, g.First)
-			require.EqualValues(t, 5, g.Stamp.CompactRevision)
+			require.EqualValues(t, 5, g.Reading.CompactRevision)
 		}
 		require.Equal(t, 2, h.members["a"].node.Map().Len())
 	}

@@ -67,9 +67,9 @@ type MemberLevel struct {
 	Member *kvdpb.Member
 	// Version is the member's kvd version. It is empty if the member did not respond.
 	Version string
-	// Newest is the highest compatibility level that the member supports. Stamped is the level that
+	// Newest is the highest compatibility level that the member supports. Recorded is the level that
 	// is recorded in the member's data directory.
-	Newest, Stamped version.Level
+	Newest, Recorded version.Level
 	// Err is set if the member did not respond.
 	Err error
 }
@@ -95,7 +95,7 @@ type Levels struct {
 func (n *Node) Levels(ctx context.Context) Levels { return n.raiser.levels(ctx, n.View()) }
 
 func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
-	l := Levels{Level: v.Level(), Members: r.askLevels(ctx, v, version.Level0)}
+	l := Levels{Level: v.Level(), Members: r.queryLevels(ctx, v, version.Level0)}
 	l.Next, l.HeldBack = nextLevel(v, r.cfg.RaiseTo, l.Members)
 	return l
 }
@@ -128,9 +128,9 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 	return next, ""
 }
 
-// askLevels asks all members in parallel which compatibility levels they support. If stamp is above
+// queryLevels asks all members in parallel which compatibility levels they support. If stamp is above
 // level 0, each member also records that level in its data directory.
-func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
+func (r *raiser) queryLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
 	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
 	defer cancel()
 	ids := v.Everybody()
@@ -143,9 +143,9 @@ func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp vers
 			continue
 		}
 		wg.Go(func() {
-			report, err := r.askLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
+			report, err := r.queryLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
 			a.Version, a.Err = report.GetVersion(), err
-			a.Newest, a.Stamped = version.Level(report.GetNewest()), version.Level(report.GetStamped())
+			a.Newest, a.Recorded = version.Level(report.GetNewest()), version.Level(report.GetStamped())
 		})
 	}
 	wg.Wait()
@@ -161,8 +161,8 @@ func (l *local) neverJoined(v *clusterstate.View, m *kvdpb.Member) bool {
 	return m.Name != "" && !published(m) && !l.alive(m.Id) && (v.Level() == version.Level0 || slices.ContainsFunc(v.Members, published))
 }
 
-// askLevel asks one member which compatibility levels it supports.
-func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
+// queryLevel asks one member which compatibility levels it supports.
+func (r *raiser) queryLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if m.Id == r.cfg.Member {
 		return r.reportLevel(req)
 	}
@@ -174,7 +174,7 @@ func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.Level
 }
 
 // reportLevel returns this member's version and compatibility levels. If the request carries a
-// level in Stamp, reportLevel first records that level in the data directory.
+// level in RecordLevel, reportLevel first records that level in the data directory.
 func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if stamp := version.Level(req.GetStamp()); stamp > version.Level0 {
 		switch {
@@ -184,11 +184,11 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 		case stamp > version.Oldest && !clusterstate.RaisesLevel(r.View().Settings):
 			return nil, status.Error(codes.FailedPrecondition, "kvd: "+raiseOff)
 		}
-		if err := r.cfg.Stamp(stamp); err != nil {
+		if err := r.cfg.RecordLevel(stamp); err != nil {
 			return nil, status.Errorf(codes.Internal, "kvd: mark the data directory: %v", err)
 		}
 	}
-	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(r.cfg.Stamped())}, nil
+	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(r.cfg.RecordedLevel())}, nil
 }
 
 // run raises the cluster compatibility level as soon as that is possible, while this member is the
@@ -216,7 +216,7 @@ func (r *raiser) run() {
 			return
 		case <-again.after():
 		}
-		if backoff.Delay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
+		if backoff.BackoffDelay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
 			continue // do not log the first failures, because members may still be starting
 		}
 		if err != nil {
@@ -253,7 +253,7 @@ func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
 
 // raiseWithAll raises the level to l.Next, after all members have recorded it.
 func (r *raiser) raiseWithAll(ctx context.Context, v *clusterstate.View, l Levels) error {
-	for i, m := range r.askLevels(ctx, v, l.Next) {
+	for i, m := range r.queryLevels(ctx, v, l.Next) {
 		// Skip only a member that was absent in both steps, and has not connected since.
 		if m.Err != nil && !(l.Members[i].neverJoined() && m.neverJoined() && r.neverJoined(r.View(), m.Member)) {
 			return fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)

@@ -87,7 +87,7 @@ func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 			require.Equal(t, why, l.HeldBack)
 			require.Equal(t, version.Oldest, l.Level)
 			for id := range c.disks {
-				require.Equal(t, version.Oldest, c.stamped(id))
+				require.Equal(t, version.Oldest, c.recordedLevel(id))
 			}
 		}
 		stays("member m3 runs an older kvd")
@@ -104,7 +104,7 @@ func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 		synctest.Wait()
 		for id := range c.disks {
 			require.Equal(t, version.Newest, c.node(id).View().Level())
-			require.Equal(t, version.Newest, c.stamped(id))
+			require.Equal(t, version.Newest, c.recordedLevel(id))
 		}
 		l := c.node(3).Levels(ctx)
 		require.Equal(t, version.Newest, l.Next)
@@ -137,7 +137,7 @@ func TestOnlyMemberThatNeverJoinedIsLeftOutOfLevelRise(t *testing.T) {
 				}
 				require.NoError(t, c.node(2).AwaitOldest(ctx))
 				require.Equal(t, tc.want, c.node(2).View().Level())
-				require.Equal(t, tc.want, c.stamped(2))
+				require.Equal(t, tc.want, c.recordedLevel(2))
 				require.Equal(t, tc.joined, version.IncarnationMarked(c.node(2).View().Incarnation))
 			})
 		})

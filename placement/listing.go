@@ -56,7 +56,7 @@ func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) 
 func promoted(v *clusterstate.View, g multiraft.Membership, m *kvdpb.Member) bool {
 	_, votes := g.Voters[m.Replica]
 	return (votes || !m.Votes) && len(v.Missing(m.Id)) == 0 && !slices.ContainsFunc(v.Tenants(), func(t *kvdpb.Tenant) bool {
-		_, seat := clusterstate.SeatOn(t, m.Id)
+		_, seat := clusterstate.TenantMemberOn(t, m.Id)
 		return seat.GetAwaitsPromotion() && seat.State == kvdpb.Seat_JOINING
 	})
 }

@@ -146,12 +146,12 @@ func (l *local) ready(ctx context.Context, m *kvdpb.Member) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.cfg.Election)
 	defer cancel()
-	return l.askCaughtUp(ctx, m.Id) == nil
+	return l.queryCaughtUp(ctx, m.Id) == nil
 }
 
-// askCaughtUp waits until another member has applied all entries that were committed before the
+// queryCaughtUp waits until another member has applied all entries that were committed before the
 // call.
-func (l *local) askCaughtUp(ctx context.Context, member uint64) error {
+func (l *local) queryCaughtUp(ctx context.Context, member uint64) error {
 	conn, err := l.cfg.Conn(member)
 	if err == nil {
 		_, err = kvdpb.NewPlacementClient(conn).CaughtUp(ctx, &kvdpb.CaughtUpRequest{})

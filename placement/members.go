@@ -172,7 +172,7 @@ func (n *Node) AllCaughtUp(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for i, m := range members {
 		if m.Id != n.cfg.Member {
-			wg.Go(func() { errs[i] = n.askCaughtUp(ctx, m.Id) })
+			wg.Go(func() { errs[i] = n.queryCaughtUp(ctx, m.Id) })
 		}
 	}
 	wg.Wait()

@@ -53,7 +53,7 @@ func NewNode(cfg Config) (*Node, error) {
 	l.notifier.init()
 	l.view.Store(clusterstate.NewState().View(nil, 0))
 	n.machine = NewMachine(cfg.Open, n.applied)
-	n.machine.markDir = cfg.Stamp
+	n.machine.markDir = cfg.RecordLevel
 	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake(),
 		firstLease: n.sequencing.firstLease}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}

@@ -591,7 +591,7 @@ func TestCompactAppliesOnAllMembersAndRejectsInvalidRevisions(t *testing.T) {
 		for id := range c.disks {
 			g, err := c.node(id).Current(ctx)
 			require.NoError(t, err)
-			require.EqualValues(t, 10, g.Stamp.CompactRevision)
+			require.EqualValues(t, 10, g.Reading.CompactRevision)
 			_, err = c.node(id).Compact(ctx, 10)
 			require.ErrorIs(t, err, rpctypes.ErrGRPCCompacted)
 			_, err = c.node(id).Compact(ctx, 22)
@@ -664,7 +664,7 @@ type op struct {
 	from, to time.Time
 	first    int64
 	n        int
-	stamp    ownership.Stamp
+	stamp    ownership.Reading
 }
 
 func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
@@ -711,7 +711,7 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 						g, err = n.Allocate(ctx, k, 0)
 					}
 					cancel()
-					o.to, o.first, o.stamp = time.Now(), g.First, g.Stamp
+					o.to, o.first, o.stamp = time.Now(), g.First, g.Reading
 					if err == nil {
 						mu.Lock()
 						ops = append(ops, o)

@@ -149,9 +149,9 @@ func (u *updater) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.M
 func (s *service) Remove(ctx context.Context, req *kvdpb.RemoveMemberRequest) (*kvdpb.PlacementResult, error) {
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: req.MemberId}}}
 	if req.Force {
-		return answerUpdate(s.n.updates.proposeUpdate(ctx, cmd))
+		return updateResponse(s.n.updates.proposeUpdate(ctx, cmd))
 	}
-	return answerUpdate(s.n.updates.updateHere(ctx, cmd))
+	return updateResponse(s.n.updates.updateHere(ctx, cmd))
 }
 
 // Raft never takes back a replica that it has removed. The cluster state does not record whether

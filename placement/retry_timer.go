@@ -14,7 +14,7 @@ type retryTimer struct {
 }
 
 func newRetryTimer(first, limit time.Duration) *retryTimer {
-	return &retryTimer{delay: backoff.New(first, limit)}
+	return &retryTimer{delay: backoff.NewBackoff(first, limit)}
 }
 
 // after returns a channel that receives after the next backoff delay.

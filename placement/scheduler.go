@@ -103,7 +103,7 @@ func (s *schedulerLoop) run() {
 // accepted or have yet to run, and those that have failed.
 func (s *schedulerLoop) round(load *scheduler.Load, asked bool) (steps []takenStep) {
 	snap := s.snapshot(s.View())
-	snap.Load, snap.Asked = load, asked
+	snap.Load, snap.Requested = load, asked
 	var next time.Duration
 	within := func(d time.Duration) {
 		if d > 0 && (next == 0 || d < next) {
@@ -204,7 +204,7 @@ func (s *schedulerLoop) carryOut(steps []scheduler.Step) (taken []takenStep) {
 		}
 		s.recordEnded()
 	}
-	s.answerMerges()
+	s.respondToMerges()
 	return taken
 }
 
@@ -274,8 +274,8 @@ func (n *Node) SubmitMerge(ctx context.Context, left, right uint64) (attempt uin
 	}
 }
 
-// answerMerges wakes the callers of SubmitMerge whose merge has begun or ended.
-func (s *schedulerLoop) answerMerges() {
+// respondToMerges wakes the callers of SubmitMerge whose merge has begun or ended.
+func (s *schedulerLoop) respondToMerges() {
 	for op, start := range s.merges {
 		if op.Ended || op.Attempt != 0 {
 			start.attempt, start.err = op.Attempt, op.Err

@@ -28,11 +28,11 @@ func (s *service) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvd
 	if err := updatable(cmd); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	return answerUpdate(s.n.updates.updateHere(ctx, cmd))
+	return updateResponse(s.n.updates.updateHere(ctx, cmd))
 }
 
-// answerUpdate converts the outcome of a proposal into the response to the requesting member.
-func answerUpdate(res *kvdpb.PlacementResult, ambiguous bool, err error) (*kvdpb.PlacementResult, error) {
+// updateResponse converts the outcome of a proposal into the response to the requesting member.
+func updateResponse(res *kvdpb.PlacementResult, ambiguous bool, err error) (*kvdpb.PlacementResult, error) {
 	switch {
 	case err == nil:
 		return res, nil
@@ -69,19 +69,19 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 		return sequencer.ErrFrame
 	}
 	switch frame[0] {
-	case sequencer.FrameAsk:
-		a, err := sequencer.DecodeAsk(frame)
+	case sequencer.FrameRequest:
+		a, err := sequencer.DecodeRequest(frame)
 		if err != nil {
 			return err
 		}
 		n.leaving.alive(from, a.Incarnation)
 		n.sequencing.seq.Handle(from, a)
-	case sequencer.FrameAnswer:
-		a, err := sequencer.DecodeAnswer(frame)
+	case sequencer.FrameResponse:
+		a, err := sequencer.DecodeResponse(frame)
 		if err != nil {
 			return err
 		}
-		n.sequencing.client.Answer(&a)
+		n.sequencing.client.HandleResponse(&a)
 	case sequencer.FrameLeave:
 		l, err := sequencer.DecodeLeave(frame)
 		if err != nil {

@@ -347,7 +347,7 @@ func FuzzApply(f *testing.F) {
 		require.NoError(t, err)
 		for i, cmd := range [][]byte{b, first, b, b} {
 			err := m.Apply([]multiraft.Entry{{Index: uint64(i) + 1, Cmd: cmd}})
-			if newer := (*protocheck.Error)(nil); errors.As(err, &newer) {
+			if newer := (*protocheck.UnknownFieldError)(nil); errors.As(err, &newer) {
 				break // the member exits and applies nothing more until it is upgraded
 			}
 			require.NoError(t, err, fmt.Sprint(i))

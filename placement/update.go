@@ -196,7 +196,7 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	switch {
 	case revision > g.First:
 		return 0, rpctypes.ErrGRPCFutureRev
-	case revision <= g.Stamp.CompactRevision:
+	case revision <= g.Reading.CompactRevision:
 		return 0, rpctypes.ErrGRPCCompacted
 	}
 	res, repeated, err := n.updates.update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))

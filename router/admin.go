@@ -84,9 +84,9 @@ func (r *Router) Shard(ctx context.Context, id uint64) (ShardInfo, error) {
 	return survey{shardClient: r.shardClient}.describe(ctx, []*kvdpb.Descriptor{d})[0], nil
 }
 
-// askTimeout limits the status query to one member, so that an unresponsive member does not hide
+// statusTimeout limits the status query to one member, so that an unresponsive member does not hide
 // the results of the others.
-const askTimeout = 1500 * time.Millisecond
+const statusTimeout = 1500 * time.Millisecond
 
 // question lists the shards whose status is requested from one member.
 type question struct {
@@ -98,7 +98,7 @@ type question struct {
 // questions maps each member ID to the shard status query for that member.
 type questions map[uint64]*question
 
-func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
+func (qs questions) query(member, shard uint64, answer **kvdpb.ReplicaStatus) {
 	q := qs[member]
 	if q == nil {
 		q = &question{answers: map[uint64]**kvdpb.ReplicaStatus{}}
@@ -124,7 +124,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 		asked[i] = v.shardClient.cfg.Member
 		if local, member, err := v.shardClient.target(d, 0); err == nil && local == nil {
 			asked[i] = member
-			first.ask(member, d.Shard, &infos[i].Status)
+			first.query(member, d.Shard, &infos[i].Status)
 		}
 		for _, replica := range d.Replicas {
 			switch {
@@ -132,7 +132,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 			case replica.Member == v.shardClient.cfg.Member && here:
 				infos[i].Joining = report(rep, v.brief)
 			default:
-				first.ask(replica.Member, d.Shard, &infos[i].Joining)
+				first.query(replica.Member, d.Shard, &infos[i].Joining)
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 		others[i] = make([]*kvdpb.ReplicaStatus, len(d.Replicas))
 		for j, replica := range d.Replicas {
 			if m := replica.Member; m != v.shardClient.cfg.Member && m != asked[i] && !replica.Joining && !silent[m] {
-				second.ask(m, d.Shard, &others[i][j])
+				second.query(m, d.Shard, &others[i][j])
 			}
 		}
 	}
@@ -197,11 +197,11 @@ func (v survey) put(ctx context.Context, all questions) (silent map[uint64]bool)
 }
 
 func (v survey) queryMember(ctx context.Context, member uint64, q *question) error {
-	conn, err := v.shardClient.cfg.Ask(member)
+	conn, err := v.shardClient.cfg.RequestConn(member)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(askTimeout, v.shardClient.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(statusTimeout, v.shardClient.cfg.Election))
 	defer cancel()
 	for part := range slices.Chunk(q.shards, link.MaxResolve) {
 		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: v.brief})

@@ -87,7 +87,8 @@ func (a *announcer) take(member uint64) []*kvdpb.AnnouncedClaim {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	claims := a.unsent[member]
-	if a.unsent[member] = nil; len(claims) == 0 {
+	a.unsent[member] = nil
+	if len(claims) == 0 {
 		delete(a.unsent, member)
 	}
 	return claims
@@ -111,9 +112,9 @@ func (a *announcer) deliver(ctx context.Context, member uint64, req *kvdpb.Annou
 		a.learn(req)
 		return
 	}
-	delay := backoff.New(minProbeDelay, maxIdleWait)
+	delay := backoff.NewBackoff(minProbeDelay, maxIdleWait)
 	for cfg.Mesh.WaitConnected(ctx, member, peer.ChannelRequest) == nil && cfg.Connected(member) {
-		conn, err := cfg.Ask(member)
+		conn, err := cfg.RequestConn(member)
 		if err == nil {
 			_, err = kvdpb.NewOwnersClient(conn).Announce(ctx, req)
 		}

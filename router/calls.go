@@ -56,7 +56,7 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, sc *shar
 		return none, fmt.Errorf("%w: %w", link.ErrConnectionLost, err)
 	}
 	if err = failureOf(member, answer.GetFailure()); err == nil {
-		sc.answered(d.Shard, member)
+		sc.responded(d.Shard, member)
 	}
 	return answer, err
 }

@@ -62,7 +62,7 @@ func (r *Router) compactNothing(ctx context.Context, rev int64) (*pb.CompactionR
 	if err != nil {
 		return nil, err
 	}
-	if rev < 0 || g.Stamp.CompactRevision > 0 {
+	if rev < 0 || g.Reading.CompactRevision > 0 {
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	return &pb.CompactionResponse{Header: &pb.ResponseHeader{Revision: g.First}}, nil

@@ -119,9 +119,9 @@ type Config struct {
 	SequencerMember func() uint64
 	// Connected reports whether requests can be sent to a member, and starts a dial if not.
 	Connected func(member uint64) bool
-	// Ask returns the gRPC connection for small internal requests to a member.
-	Ask    func(member uint64) (grpc.ClientConnInterface, error)
-	Logger *zap.Logger
+	// RequestConn returns the gRPC connection for small internal requests to a member.
+	RequestConn func(member uint64) (grpc.ClientConnInterface, error)
+	Logger      *zap.Logger
 	// RequestTimeout limits every non-streaming request, regardless of its deadline.
 	RequestTimeout time.Duration
 	// Election is raft's election timeout. The router's internal timeouts are scaled by it. Zero
@@ -137,9 +137,9 @@ type Config struct {
 	// Bulk applies admission control to the requests that other members forward to this member, if
 	// it is a tenant member. If Bulk is nil, all requests are admitted.
 	Bulk memlimit.Admitter
-	// Fenced reports whether the local replica of a shard has diverged from the other replicas, and
+	// Quarantined reports whether the local replica of a shard has diverged from the other replicas, and
 	// so must not serve reads in place of the owner.
-	Fenced func(shard uint64) bool
+	Quarantined func(shard uint64) bool
 	// Near returns the other members in this member's zone whose replicas of a shard may serve
 	// reads in place of the owner.
 	Near func(d *kvdpb.Descriptor) []uint64
@@ -147,9 +147,9 @@ type Config struct {
 	Members func() []*kvdpb.Member
 	// Report requests sections of another member's report.
 	Report func(ctx context.Context, member uint64, req *kvdpb.SectionsRequest) (*kvdpb.Sections, error)
-	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
+	// NoCapacity returns the reason why this member lacks the capacity for another shard, or "" if it
 	// has enough.
-	NoRoom func() string
+	NoCapacity func() string
 	// CompactedBefore returns the compaction revision that was in effect before the compaction at
 	// rev, or rev if that is unknown.
 	CompactedBefore func(rev int64) int64

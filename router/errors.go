@@ -78,7 +78,7 @@ func clientError(err error) error {
 	if errors.As(err, &st) && !errors.Is(err, ErrStaleView) && !ambiguous {
 		return st.GRPCStatus().Err()
 	}
-	var damaged *shard.DamagedError
+	var damaged *shard.CorruptError
 	var etcd rpctypes.EtcdError
 	switch {
 	case errors.As(err, &etcd) && !ambiguous:

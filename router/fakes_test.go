@@ -194,12 +194,12 @@ func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 		Sequencer:        struct{ ownership.Sequencer }{},
 		SequencerMember:  func() uint64 { return 0 },
 		SequencerClaimed: func(uint64, uint64) {},
-		Ask:              func(member uint64) (grpc.ClientConnInterface, error) { return m.router.cfg.Mesh.Conn(member) },
+		RequestConn:      func(member uint64) (grpc.ClientConnInterface, error) { return m.router.cfg.Mesh.Conn(member) },
 		AuthOff:          func() bool { return true },
-		Fenced:           func(uint64) bool { return false },
+		Quarantined:      func(uint64) bool { return false },
 		Near:             func(*kvdpb.Descriptor) []uint64 { return nil },
 		Members:          func() []*kvdpb.Member { return nil },
-		NoRoom:           func() string { return "" },
+		NoCapacity:       func() string { return "" },
 		Compacted:        func() int64 { return 0 },
 		CompactedBefore:  func(revision int64) int64 { return revision },
 		Forget:           func(context.Context, int64) error { return nil },
@@ -363,7 +363,7 @@ func (m *fakeMember) Current(context.Context) (ownership.Grant, error) {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	g := ownership.Grant{First: m.w.rev}
-	g.Stamp.CompactRevision = m.w.compact
+	g.Reading.CompactRevision = m.w.compact
 	return g, nil
 }
 

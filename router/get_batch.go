@@ -86,7 +86,7 @@ func (b *getBatcher) get(ctx context.Context, f *flight, q *op, d *kvdpb.Descrip
 	case follower == b.sc.cfg.Member:
 		res, err = b.sc.tryLocal(ctx, f, q, relievingBatcher{b})
 	case follower != 0:
-		res, err = b.askFollower(ctx, f, q, follower)
+		res, err = b.requestFollower(ctx, f, q, follower)
 	case crowded && d.ReplicaOn(b.sc.cfg.Member) != nil:
 		res, err = b.sc.tryLocal(ctx, f, q, b)
 	}
@@ -188,7 +188,8 @@ func (b *getBatcher) serve(ctx context.Context, gets []*shard.Request, relieves 
 		b.responded(0)
 	} else {
 		res, err := b.confirm(ctx, gets, owner.member)
-		if b.responded(res.Applied); err == nil {
+		b.responded(res.Applied)
+		if err == nil {
 			gets = b.read(ctx, gets, rep, res.Result)
 		}
 		b.mu.Lock()
@@ -206,7 +207,7 @@ func (b *getBatcher) confirm(ctx context.Context, gets []*shard.Request, owner u
 	if len(gets) > 2 && b.relieving(owner) {
 		// The owner samples the first key for its load statistics.
 		ops := []*pb.RequestOp{asRequestOp(gets[0].Range), asRequestOp(coveringRange(gets))}
-		if res, err := b.askConfirmation(ctx, owner, ops, uint8(len(gets))); status.Code(err) != codes.Aborted {
+		if res, err := b.requestConfirmation(ctx, owner, ops, uint8(len(gets))); status.Code(err) != codes.Aborted {
 			return res, err
 		}
 		// A key in the range is being written, but it may be none of the batch's keys.
@@ -215,10 +216,10 @@ func (b *getBatcher) confirm(ctx context.Context, gets []*shard.Request, owner u
 	for i, get := range gets {
 		ops[i] = asRequestOp(get.Range)
 	}
-	return b.askConfirmation(ctx, owner, ops, 0)
+	return b.requestConfirmation(ctx, owner, ops, 0)
 }
 
-func (b *getBatcher) askConfirmation(ctx context.Context, owner uint64, ops []*pb.RequestOp, gets uint8) (result, error) {
+func (b *getBatcher) requestConfirmation(ctx context.Context, owner uint64, ops []*pb.RequestOp, gets uint8) (result, error) {
 	txn := &pb.TxnRequest{Success: ops}
 	f := b.sc.takeFlight()
 	defer b.sc.putFlight(f)
@@ -239,7 +240,7 @@ func coveringRange(gets []*shard.Request) *pb.RangeRequest {
 
 // read serves confirmed gets from the local replica, and returns the gets that it could not serve.
 func (b *getBatcher) read(ctx context.Context, gets []*shard.Request, rep Replica, confirmed link.Result) (rest []*shard.Request) {
-	if b.sc.cfg.Fenced(b.shard) {
+	if b.sc.cfg.Quarantined(b.shard) {
 		return gets
 	}
 	// With a canceled context, a lagging replica fails instead of waiting.

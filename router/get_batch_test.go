@@ -28,7 +28,7 @@ func runBatchWorld(t *testing.T, run func(*testing.T, *batchWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &batchWorld{}
 		w.world = newWorldWith(t, 2, func(c *Config) {
-			c.Fenced, c.AuthOff = func(uint64) bool { return w.fenced.Load() }, func() bool { return false }
+			c.Quarantined, c.AuthOff = func(uint64) bool { return w.fenced.Load() }, func() bool { return false }
 		})
 		w.follower = w.member(2)
 		w.shards[100].fail = func(_ uint64, req *shard.Request) error {

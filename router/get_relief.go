@@ -50,10 +50,11 @@ type relief struct {
 
 // followerLocked returns the member that should serve a get in place of owner, or 0.
 func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
-	r, now := &b.mu.relief, monotime.Now()
+	r, now := &b.mu.relief, monotime.MonoNow()
 	active := r.owner == owner && now < r.until
 	if r.gets++; r.gets >= checkGets && now >= r.nextCheck {
-		if r.gets, r.nextCheck = 0, monotime.After(checkInterval); active {
+		r.gets, r.nextCheck = 0, monotime.MonoAfter(checkInterval)
+		if active {
 			r.stalls = 0
 		}
 		b.sc.tasks.run(func(ctx context.Context) { b.checkOwner(ctx, d, owner, active) })
@@ -68,7 +69,7 @@ func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
 func (b *getBatcher) relieving(owner uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.mu.relief.owner == owner && monotime.Now() < b.mu.relief.until
+	return b.mu.relief.owner == owner && monotime.MonoNow() < b.mu.relief.until
 }
 
 // checkOwner starts, extends or ends the relief. If a member does not respond, the relief expires.
@@ -89,8 +90,9 @@ func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r := &b.mu.relief
-	if r.until = 0; needed {
-		r.owner, r.follower, r.until = owner, follower, monotime.After(reliefFor)
+	r.until = 0
+	if needed {
+		r.owner, r.follower, r.until = owner, follower, monotime.MonoAfter(reliefFor)
 	}
 }
 
@@ -121,8 +123,8 @@ func (sc *shardClient) chooseFollower(d *kvdpb.Descriptor, owner uint64) uint64 
 	return followers[rank%uint64(len(followers))]
 }
 
-// askFollower sends a get to a follower on another member. It returns errForward after any failure.
-func (b *getBatcher) askFollower(ctx context.Context, f *flight, q *op, follower uint64) (result, error) {
+// requestFollower sends a get to a follower on another member. It returns errForward after any failure.
+func (b *getBatcher) requestFollower(ctx context.Context, f *flight, q *op, follower uint64) (result, error) {
 	// The attempt borrows the request's timer. After a failure, the timer gets the remaining time.
 	began := time.Now()
 	f.startTimer(min(timeutil.ScaleTimeout(followerTimeout, b.sc.cfg.Election), b.sc.remaining(ctx, f)/2))
@@ -142,7 +144,7 @@ func (b *getBatcher) askFollower(ctx context.Context, f *flight, q *op, follower
 func (r *relief) noteFailure(err error, took time.Duration) {
 	switch {
 	case took >= stallFrom && r.until != 0:
-		r.until, r.nextCheck = 0, monotime.After(backoff.Delay(checkInterval, maxCheckInterval, r.stalls))
+		r.until, r.nextCheck = 0, monotime.MonoAfter(backoff.BackoffDelay(checkInterval, maxCheckInterval, r.stalls))
 		r.stalls++
 	case !errors.Is(err, context.Canceled):
 		r.until = 0

@@ -32,7 +32,7 @@ func runReliefWorld(t *testing.T, run func(*testing.T, *reliefWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &reliefWorld{}
 		w.world = newWorldWith(t, 5, func(c *Config) {
-			c.Fenced, c.AuthOff = func(uint64) bool { return w.fenced.Load() }, func() bool { return false }
+			c.Quarantined, c.AuthOff = func(uint64) bool { return w.fenced.Load() }, func() bool { return false }
 			c.Members = func() []*kvdpb.Member { return []*kvdpb.Member{{Id: 5}, {Id: 4}, {Id: 3}, {Id: 2}, {Id: 1}} }
 			c.Report = func(_ context.Context, member uint64, _ *kvdpb.SectionsRequest) (*kvdpb.Sections, error) {
 				if member == w.silent.Load() {
@@ -194,7 +194,8 @@ func TestBusyOwnerConfirmsOneRangeUnlessAKeyInItIsBeingWritten(t *testing.T) {
 					for _, op := range req.Txn.Success {
 						text += fmt.Sprintf(" %s-%s", op.GetRequestRange().Key, op.GetRequestRange().RangeEnd)
 					}
-					if asked = append(asked, text); c.written && req.Gets > 0 {
+					asked = append(asked, text)
+					if c.written && req.Gets > 0 {
 						return status.Error(codes.Aborted, "a key is being written")
 					}
 					return nil

@@ -58,10 +58,10 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 		if err != nil {
 			return Hash{}, err
 		}
-		if len(done.sums) == 0 || done.revision < g.Stamp.CompactRevision {
+		if len(done.sums) == 0 || done.revision < g.Reading.CompactRevision {
 			done = hashProgress{revision: at, current: g.First, sums: map[[2]string]uint32{}}
 		}
-		h := Hash{Revision: done.revision, CompactRevision: g.Stamp.CompactRevision, Current: done.current}
+		h := Hash{Revision: done.revision, CompactRevision: g.Reading.CompactRevision, Current: done.current}
 		if rev != 0 && rev == h.CompactRevision {
 			h.CompactRevision = r.cfg.CompactedBefore(rev)
 		}

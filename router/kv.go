@@ -94,7 +94,7 @@ func (r *Router) doPut(ctx context.Context, req *pb.PutRequest, raw []byte) (Res
 	f := r.shardClient.takeFlight()
 	q := op{kind: link.OpPut, put: req, raw: raw, write: true}
 	q.span, f.buf = pointSpan(f.buf, req.Key)
-	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
+	res, err := r.shardClient.requestOwnerIn(ctx, f, &q)
 	r.shardClient.putFlight(f)
 	return res.response(), err
 }
@@ -108,7 +108,7 @@ func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw [
 	} else {
 		q.span = keyspace.UserSpan(req.Key, req.RangeEnd)
 	}
-	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
+	res, err := r.shardClient.requestOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) || errors.Is(err, link.ErrTooLarge) {
 		return r.txns.deleteAcross(ctx, f, req, errors.Is(err, link.ErrTooLarge))
 	}
@@ -141,7 +141,7 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	defer r.shardClient.putFlight(f)
 	q := op{kind: link.OpTxn, txn: req, raw: raw, write: h.writes}
 	q.span, f.buf = h.span(f.buf)
-	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
+	res, err := r.shardClient.requestOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) && q.write {
 		return r.txns.write(ctx, f, &q)
 	}

@@ -42,7 +42,7 @@ type op struct {
 
 	confirm bool
 	readRev int64
-	stamp   ownership.Stamp
+	reading ownership.Reading
 }
 
 func (q *op) message() proto.Message {
@@ -72,7 +72,7 @@ func (q *op) body() []byte {
 // fill copies the op's fields into a shard request.
 func (q *op) fill(req *shard.Request) {
 	req.Range, req.Put, req.Delete, req.Txn, req.Part = q.rng, q.put, q.del, q.txn, q.part
-	req.Confirm, req.ReadRev, req.ReadStamp = q.confirm, q.readRev, q.stamp
+	req.Confirm, req.ReadRev, req.SequencerReading = q.confirm, q.readRev, q.reading
 }
 
 // pointSpan encodes the span of one key into buf, which it may grow.

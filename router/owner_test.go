@@ -132,7 +132,7 @@ func TestRouteCacheLearnsShardOwnerFromResponses(t *testing.T) {
 
 	gateway.setDown(1, false)
 	for range 2 { // the second redirect names an epoch that is already known
-		sc.answered(100, 1)
+		sc.responded(100, 1)
 		require.EqualValues(t, 1, first())
 		require.True(t, sc.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 2, Epoch: w.epoch}))
 		require.EqualValues(t, 2, first())

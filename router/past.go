@@ -97,20 +97,20 @@ func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
 		return 0, g, clientError(err)
 	}
 	if reqctx.HidesCompacted(ctx) {
-		return max(g.Stamp.CompactRevision, emptyRevision), g, nil
+		return max(g.Reading.CompactRevision, emptyRevision), g, nil
 	}
 	return max(r.reads.oldest(g), emptyRevision), g, nil
 }
 
 func (r *reader) oldest(g ownership.Grant) int64 {
-	return min(r.cfg.Oldest(), g.Stamp.CompactRevision)
+	return min(r.cfg.Oldest(), g.Reading.CompactRevision)
 }
 
 // pastAt validates the revision of a read, like [shardClient.readAt]. It also accepts compacted
 // revisions, as long as the replicas still keep them and ctx does not hide them.
 func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
 	g, err := r.shardClient.current(ctx)
-	p := readPoint{at: revision, stamp: g.Stamp}
+	p := readPoint{at: revision, reading: g.Reading}
 	switch {
 	case err != nil:
 	case revision <= 0:
@@ -119,9 +119,9 @@ func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 		err = rpctypes.ErrGRPCFutureRev
 	case revision < r.oldest(g):
 		err = rpctypes.ErrGRPCCompacted
-	case revision < g.Stamp.CompactRevision && reqctx.HidesCompacted(ctx):
+	case revision < g.Reading.CompactRevision && reqctx.HidesCompacted(ctx):
 		err = status.Errorf(codes.PermissionDenied,
-			"kvd: revision %d is compacted, and reading revisions before %d needs the root role", revision, g.Stamp.CompactRevision)
+			"kvd: revision %d is compacted, and reading revisions before %d needs the root role", revision, g.Reading.CompactRevision)
 	}
 	return p, g, err
 }

@@ -25,7 +25,7 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	if err != nil {
 		return nil, err
 	}
-	p := readPoint{at: g.First, stamp: g.Stamp}
+	p := readPoint{at: g.First, reading: g.Reading}
 	if req.Before > 0 {
 		p.at = min(p.at, req.Before-1)
 	}

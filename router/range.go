@@ -56,7 +56,7 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		f := r.shardClient.takeFlight()
 		q := op{kind: link.OpRange, rng: req, raw: raw, get: true}
 		q.span, f.buf = pointSpan(f.buf, req.Key)
-		res, err := r.shardClient.askOwnerIn(ctx, f, &q)
+		res, err := r.shardClient.requestOwnerIn(ctx, f, &q)
 		r.shardClient.putFlight(f)
 		if errors.Is(err, link.ErrTooLarge) {
 			return r.doRangeAcross(ctx, req, true)
@@ -120,7 +120,7 @@ func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest, stream b
 		if err != nil {
 			return nil, err
 		}
-		m, err := read(ctx, req, readPoint{at: at, stamp: g.Stamp})
+		m, err := read(ctx, req, readPoint{at: at, reading: g.Reading})
 		if err == nil {
 			if invariants.Enabled {
 				checkRangeAt(req, m, at)
@@ -141,8 +141,8 @@ func isCompacted(err error) bool {
 // readPoint is the revision at which a cross-shard read reads all its shards. The field "stamp"
 // holds the sequencer's epoch and clock time from the response that supplied the current revision.
 type readPoint struct {
-	at    int64
-	stamp ownership.Stamp
+	at      int64
+	reading ownership.Reading
 }
 
 func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, p readPoint) (*pb.RangeResponse, error) {
@@ -294,7 +294,7 @@ func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace
 // split since, it calls [reader.gather] to read the span from the new shards.
 func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
 	sub := subRange(req, span)
-	q := op{kind: link.OpRange, rng: sub, span: span, readRev: p.at, stamp: p.stamp}
+	q := op{kind: link.OpRange, rng: sub, span: span, readRev: p.at, reading: p.reading}
 	res, err := r.readPiece(ctx, &q)
 	switch {
 	case errors.Is(err, errSplit):

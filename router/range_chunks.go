@@ -181,8 +181,8 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	if spec.desc {
 		spec.span = pieces[len(pieces)-1].span
 	}
-	confirm := op{kind: link.OpRange, rng: subRange(&pb.RangeRequest{}, spec.span), span: spec.span, confirm: true, readRev: p.at, stamp: p.stamp}
-	res, err := r.shardClient.askOwner(ctx, &confirm)
+	confirm := op{kind: link.OpRange, rng: subRange(&pb.RangeRequest{}, spec.span), span: spec.span, confirm: true, readRev: p.at, reading: p.reading}
+	res, err := r.shardClient.requestOwner(ctx, &confirm)
 	if err != nil {
 		return spec, nil, 0, err
 	}
@@ -201,7 +201,7 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 
 // caughtUp reports whether the local replica can serve the scan. It waits up to copyWait.
 func (r *reader) caughtUp(ctx context.Context, rep Replica, spec scanSpec) bool {
-	if r.cfg.Fenced(spec.shard) {
+	if r.cfg.Quarantined(spec.shard) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyWait)

@@ -41,13 +41,13 @@ func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 			return res, err
 		}
 	}
-	res, err := r.shardClient.askOwner(ctx, q)
+	res, err := r.shardClient.requestOwner(ctx, q)
 	switch {
 	case err != nil:
 	case res.owner == r.cfg.Member:
 		r.counts.owned.Add(1)
 	default:
-		r.counts.asked.Add(1)
+		r.counts.remote.Add(1)
 	}
 	return res, err
 }
@@ -67,7 +67,7 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	switch {
 	case owner.member == r.cfg.Member || owner.member == 0:
 		return nil, false
-	case here && !r.cfg.Fenced(d.Shard):
+	case here && !r.cfg.Quarantined(d.Shard):
 		return rep, false
 	case q.span.IsKey() || q.rng.SortTarget != pb.RangeRequest_KEY || eval.HasRevisionFilters(q.rng):
 		// Let the owner serve this range. The owner sorts and filters the keys before it responds.
@@ -84,7 +84,7 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
 	confirm := *q
 	confirm.confirm = true
-	res, err := r.shardClient.askOwner(ctx, &confirm)
+	res, err := r.shardClient.requestOwner(ctx, &confirm)
 	if err != nil {
 		return result{}, err
 	}

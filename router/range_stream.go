@@ -36,7 +36,7 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 	if err != nil {
 		return clientError(err)
 	}
-	return clientError(r.reads.streamAt(ctx, req, readPoint{at: at, stamp: g.Stamp}, g.First, send))
+	return clientError(r.reads.streamAt(ctx, req, readPoint{at: at, reading: g.Reading}, g.First, send))
 }
 
 // noLimit converts an unset limit to math.MaxInt64.

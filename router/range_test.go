@@ -331,7 +331,7 @@ func TestLargeRangeReadsLocalReplica(t *testing.T) {
 		require.True(t, proto.Equal(w.twin(req), got), tc.name)
 		require.Equal(t, []int{tc.confirmed, tc.read}, []int{confirmed, read}, tc.name)
 	}
-	require.Equal(t, RangeStats{Copied: 1, Asked: 3}, w.member(2).router.Ranges())
+	require.Equal(t, RangeStats{Copied: 1, Remote: 3}, w.member(2).router.Ranges())
 }
 
 // A range succeeds even if the local replica closes during the read, as it does when it is moved.
@@ -343,7 +343,7 @@ func TestRangeSucceedsIfLocalReplicaClosesDuringRead(t *testing.T) {
 	got, err := m.router.Range(context.Background(), req)
 	require.NoError(t, err)
 	require.True(t, proto.Equal(w.twin(req), got))
-	require.Equal(t, RangeStats{Asked: 1}, m.router.Ranges())
+	require.Equal(t, RangeStats{Remote: 1}, m.router.Ranges())
 
 	// A stream opens one additional snapshot first, to check that the replica has caught up, so
 	// make the second snapshot fail.

@@ -44,11 +44,11 @@ func resolveAll(ctx context.Context, sc *shardClient, rev int64, shards []uint64
 // resolveEach queries the resolved revisions of shards, and calls answer with each shard's result.
 // The calls are never concurrent.
 func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint64, answer func(link.Resolved)) {
-	g := &resolveQuery{sc: sc, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
+	g := &resolveQuery{sc: sc, ctx: ctx, rev: rev, respond: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
 	for _, id := range shards {
 		g.open[id] = 0
 	}
-	g.ask(shards, 0)
+	g.query(shards, 0)
 	g.leave()
 	<-g.over
 	// Report an error for the shards that a response has left out.
@@ -57,9 +57,9 @@ func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint6
 	}
 }
 
-// askedReplica is a local replica together with its shard ID. The ID is stored separately, because
+// queriedReplica is a local replica together with its shard ID. The ID is stored separately, because
 // a replica that has just joined has no descriptor yet.
-type askedReplica struct {
+type queriedReplica struct {
 	shard uint64
 	Replica
 }
@@ -67,10 +67,10 @@ type askedReplica struct {
 // resolveQuery is a query for the resolved revisions of many shards. Results are delivered as they
 // arrive, so that a slow shard or a retry does not delay the other shards.
 type resolveQuery struct {
-	sc     *shardClient
-	ctx    context.Context
-	rev    int64
-	answer func(link.Resolved)
+	sc      *shardClient
+	ctx     context.Context
+	rev     int64
+	respond func(link.Resolved)
 
 	mu sync.Mutex
 	// open maps each shard that has no result yet to the number of its current attempt.
@@ -84,11 +84,11 @@ type resolveQuery struct {
 // owner. Attempts alternate between the known owner and the other replicas.
 const resolveTries = 2 * 5
 
-// ask queries the resolved revisions of shards. It sends one message to each remote owner in the
+// query queries the resolved revisions of shards. It sends one message to each remote owner in the
 // background, and queries the local owners directly. It returns when the local owners have
 // responded.
-func (g *resolveQuery) ask(shards []uint64, attempt int) {
-	var local []askedReplica
+func (g *resolveQuery) query(shards []uint64, attempt int) {
+	var local []queriedReplica
 	remote := make(map[uint64][]uint64)
 	m := g.sc.cfg.Placement.Map()
 	for _, id := range shards {
@@ -106,14 +106,14 @@ func (g *resolveQuery) ask(shards []uint64, attempt int) {
 		case err != nil:
 			g.take([]link.Resolved{{Resolved: shard.Resolved{Shard: id}, Err: err}}, attempt)
 		case rep != nil:
-			local = append(local, askedReplica{id, rep})
+			local = append(local, queriedReplica{id, rep})
 		default:
 			remote[member] = append(remote[member], id)
 		}
 	}
 	for member, ids := range remote {
 		for some := range slices.Chunk(ids, link.MaxResolve) {
-			g.run(func() { g.askMember(member, some, func(as []link.Resolved) { g.take(as, attempt) }) })
+			g.run(func() { g.queryMember(member, some, func(as []link.Resolved) { g.take(as, attempt) }) })
 		}
 	}
 	resolveLocal(g.ctx, g.rev, local, func(a link.Resolved) { g.take([]link.Resolved{a}, attempt) })
@@ -159,13 +159,13 @@ func (g *resolveQuery) take(answers []link.Resolved, attempt int) {
 			continue
 		}
 		delete(g.open, a.Shard)
-		g.answer(a)
+		g.respond(a)
 	}
 	g.mu.Unlock()
 	for next, ids := range again {
 		// Retry on a new goroutine, because the current goroutine may be the connection's reader,
 		// which must not block.
-		g.run(func() { g.ask(ids, next) })
+		g.run(func() { g.query(ids, next) })
 	}
 }
 
@@ -188,8 +188,8 @@ const maxResolving = 1024
 
 // resolveLocal queries the resolved revisions of local replicas concurrently, and returns when all
 // have responded.
-func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer func(link.Resolved)) {
-	one := func(rep askedReplica) {
+func resolveLocal(ctx context.Context, rev int64, reps []queriedReplica, answer func(link.Resolved)) {
+	one := func(rep queriedReplica) {
 		res, err := rep.Resolve(ctx, rev)
 		if err != nil {
 			res.Shard = rep.shard
@@ -212,14 +212,14 @@ func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer fu
 	wg.Wait()
 }
 
-// askMember asks another member for the resolved revisions of shards that it owns, and passes the
+// queryMember asks another member for the resolved revisions of shards that it owns, and passes the
 // results to take.
-func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]link.Resolved)) {
+func (g *resolveQuery) queryMember(member uint64, ids []uint64, take func([]link.Resolved)) {
 	f := g.sc.takeFlight()
 	f.call.Partial = func(answers []link.Resolved) {
 		for i := range answers {
 			if answers[i].Err == nil {
-				g.sc.answered(answers[i].Shard, member)
+				g.sc.responded(answers[i].Shard, member)
 			}
 		}
 		take(answers)
@@ -247,11 +247,11 @@ func (p *peerServer) resolve(l *link.Link, frame []byte) error {
 	if err != nil {
 		return err
 	}
-	var reps []askedReplica
+	var reps []queriedReplica
 	var without []link.Resolved
 	for _, id := range q.Shards {
 		if rep, ok := p.cfg.Replicas.Replica(id); ok {
-			reps = append(reps, askedReplica{id, rep})
+			reps = append(reps, queriedReplica{id, rep})
 		} else {
 			without = append(without, link.Resolved{Resolved: shard.Resolved{Shard: id}, Err: link.ErrNoReplica})
 		}
@@ -259,7 +259,7 @@ func (p *peerServer) resolve(l *link.Link, frame []byte) error {
 	s := &served{server: p, l: l, id: q.ID}
 	s.ctx.SetTimeout(q.Timeout)
 	if err := l.RunQuery(q.ID, &s.ctx, func() { s.resolve(q.Rev, reps, without) }); err != nil {
-		s.answer(nil, err)
+		s.respond(nil, err)
 	}
 	return nil
 }
@@ -269,7 +269,7 @@ const resolveFlush = 500 * time.Microsecond
 
 // resolve sends each replica's result as soon as it is available, so that a blocked shard does not
 // delay the others.
-func (s *served) resolve(rev int64, reps []askedReplica, batch []link.Resolved) {
+func (s *served) resolve(rev int64, reps []queriedReplica, batch []link.Resolved) {
 	answers := make(chan link.Resolved)
 	left := len(reps)
 	if left > 0 {

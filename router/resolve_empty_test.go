@@ -25,7 +25,7 @@ func (emptyReplica) Resolve(context.Context, int64) (shard.Resolved, error) {
 // and would not try another member.
 func TestErrorFromReplicaWithoutDescriptorIncludesShardID(t *testing.T) {
 	var got link.Resolved
-	resolveLocal(t.Context(), 1, []askedReplica{{7, emptyReplica{}}}, func(a link.Resolved) { got = a })
+	resolveLocal(t.Context(), 1, []queriedReplica{{7, emptyReplica{}}}, func(a link.Resolved) { got = a })
 	require.Error(t, got.Err)
 	require.EqualValues(t, 7, got.Shard)
 }

@@ -48,7 +48,7 @@ func (sc *shardClient) readAt(ctx context.Context, revision int64) (at int64, g 
 		return g.First, g, nil
 	case revision > g.First:
 		return 0, g, rpctypes.ErrGRPCFutureRev
-	case revision < g.Stamp.CompactRevision:
+	case revision < g.Reading.CompactRevision:
 		return 0, g, rpctypes.ErrGRPCCompacted
 	}
 	return revision, g, nil
@@ -57,7 +57,7 @@ func (sc *shardClient) readAt(ctx context.Context, revision int64) (at int64, g 
 // checked returns ownership.ErrOldAuth if the request was authorized under an auth version other
 // than the one in the sequencer's response.
 func (sc *shardClient) checked(ctx context.Context, g ownership.Grant) error {
-	if v := sc.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
+	if v := sc.auth(ctx); v != g.Reading.AuthVersion && v != ownership.AuthExempt {
 		return ownership.ErrOldAuth
 	}
 	return nil

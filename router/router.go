@@ -174,19 +174,19 @@ func (t *tasks) stop() {
 // cross-shard range counts once per shard.
 type RangeStats struct {
 	// Owned counts the ranges that were read from an owner on this member. Copied counts those read
-	// from a follower replica on this member, and Asked those read from an owner on another member.
-	Owned, Copied, Asked uint64
+	// from a follower replica on this member, and Remote those read from an owner on another member.
+	Owned, Copied, Remote uint64
 	// FollowerGets counts the linearizable gets of single keys that a follower replica on this
 	// member served. The other fields do not count gets.
 	FollowerGets uint64
 }
 
-type rangeCounts struct{ owned, copied, asked atomic.Uint64 }
+type rangeCounts struct{ owned, copied, remote atomic.Uint64 }
 
 // Ranges returns the range counters of this member.
 func (r *Router) Ranges() RangeStats {
 	return RangeStats{
-		Owned: r.reads.counts.owned.Load(), Copied: r.reads.counts.copied.Load(), Asked: r.reads.counts.asked.Load(),
+		Owned: r.reads.counts.owned.Load(), Copied: r.reads.counts.copied.Load(), Remote: r.reads.counts.remote.Load(),
 		FollowerGets: r.shardClient.followerGets.Load(),
 	}
 }

@@ -661,7 +661,7 @@ func TestDivergedLocalReplicaDoesNotServeReads(t *testing.T) {
 	}
 	r := w.member(2).router
 	fenced := true
-	r.cfg.Fenced = func(uint64) bool { return fenced }
+	r.cfg.Quarantined = func(uint64) bool { return fenced }
 	for _, serializable := range []bool{true, false} {
 		req := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Serializable: serializable}
 		fenced = true

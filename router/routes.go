@@ -44,16 +44,16 @@ type routes struct {
 
 type knownOwner struct {
 	member, epoch uint64
-	// answered is set if the owner was learned from a successful response and not from a redirect.
+	// responded is set if the owner was learned from a successful response and not from a redirect.
 	// Responses carry no epoch, so the field epoch then keeps the last known value.
-	answered bool
+	responded bool
 	// failed is the member that lost the shard in the failover that began this epoch, if known.
 	failed uint64
 }
 
 // yieldsTo reports whether a claim with the given epoch replaces the known owner.
 func (o knownOwner) yieldsTo(member, epoch uint64) bool {
-	return epoch > o.epoch || epoch == o.epoch && o.answered && member != o.member
+	return epoch > o.epoch || epoch == o.epoch && o.responded && member != o.member
 }
 
 func newRoutes(base func() *clusterstate.Map) *routes {
@@ -207,10 +207,10 @@ func (t *routes) learnClaims(member uint64, claims []*kvdpb.AnnouncedClaim) {
 	}
 }
 
-// learnAnswer records that a member has responded as a shard's owner.
-func (t *routes) learnAnswer(shard, member uint64) {
+// learnResponder records that a member has responded as a shard's owner.
+func (t *routes) learnResponder(shard, member uint64) {
 	t.changeOwner(shard, func(old knownOwner, _ bool) (knownOwner, bool) {
-		return knownOwner{member: member, epoch: old.epoch, answered: true}, member != old.member
+		return knownOwner{member: member, epoch: old.epoch, responded: true}, member != old.member
 	})
 }
 

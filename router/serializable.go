@@ -181,7 +181,7 @@ func (r *staleReader) open(ctx context.Context, span keyspace.Span) (multiView, 
 
 func (r *staleReader) openPiece(ctx context.Context, p piece) (_ View, ok bool) {
 	rep, ok := r.cfg.Replicas.Replica(p.desc.Shard)
-	if !ok || r.cfg.Fenced(p.desc.Shard) {
+	if !ok || r.cfg.Quarantined(p.desc.Shard) {
 		return nil, false
 	}
 	view, err := rep.View(ctx, 0, 0, 0)

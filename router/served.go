@@ -65,24 +65,24 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 		return err
 	}
 	s := &served{server: p, l: l, id: f.ID, kind: f.Op}
-	s.req.Confirm, s.req.ReadRev, s.req.ReadStamp, s.req.Auth = f.Confirm, f.ReadRev, f.Stamp, f.Auth
+	s.req.Confirm, s.req.ReadRev, s.req.SequencerReading, s.req.Auth = f.Confirm, f.ReadRev, f.Reading, f.Auth
 	s.req.Writer, s.req.Gets = f.Writer, f.Gets
 	// Decode a copy of the body, because the decoded message aliases its input and the frame is
 	// valid only during this call.
 	m, err := s.decode(bytes.Clone(f.Body))
 	if err != nil {
-		s.answer(nil, status.Errorf(codes.Internal, "kvd: request of another member: %v", err))
+		s.respond(nil, status.Errorf(codes.Internal, "kvd: request of another member: %v", err))
 		return err
 	}
 	s.ctx.SetTimeout(f.Timeout)
 	rep, ok := s.executor(f.Shard, f.ToFollower)
 	if !ok {
-		s.answer(nil, link.ErrNoReplica)
+		s.respond(nil, link.ErrNoReplica)
 		return nil
 	}
 	session, err := l.Begin(f.ID, &s.ctx)
 	if err != nil {
-		s.answer(nil, err)
+		s.respond(nil, err)
 		return nil
 	}
 	if s.req.Part != nil {
@@ -90,7 +90,7 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	}
 	s.req.Ctx = &s.ctx
 	if len(f.Parent) > 0 {
-		s.req.Ctx = tracing.WithParent(&s.ctx, f.Parent)
+		s.req.Ctx = tracing.WithParentSpan(&s.ctx, f.Parent)
 	}
 	s.req.Done = s.done
 	s.admit(rep, m, len(f.Body))
@@ -155,10 +155,10 @@ func (s *served) done(rep *shard.Reply, err error) {
 	if s.runsAgain(err) {
 		return
 	}
-	s.l.End(s.id, &s.ctx, func() { s.answer(rep, err) })
+	s.l.End(s.id, &s.ctx, func() { s.respond(rep, err) })
 }
 
-func (s *served) answer(rep *shard.Reply, err error) {
+func (s *served) respond(rep *shard.Reply, err error) {
 	if err != nil {
 		s.l.Reply(func(b []byte) []byte { return link.AppendReplyError(b, s.id, err, clientError) })
 		return
@@ -169,10 +169,10 @@ func (s *served) answer(rep *shard.Reply, err error) {
 	}
 	switch {
 	case size > maxReply && s.kind == link.OpRange:
-		s.answer(nil, link.ErrTooLarge)
+		s.respond(nil, link.ErrTooLarge)
 		return
 	case size > peer.MaxFrame-1<<10:
-		s.answer(nil, status.Errorf(codes.ResourceExhausted,
+		s.respond(nil, status.Errorf(codes.ResourceExhausted,
 			"kvd: the request was executed at revision %d, but its response of %d bytes is too large", rep.Revision, size))
 		return
 	}

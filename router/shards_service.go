@@ -51,9 +51,9 @@ func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (n
 
 // unreadable wraps a read error in ErrStaleView if another replica can serve the read instead. That
 // is the case if the local replica was closed during the read, or if it is corrupt and has been
-// excluded from serving reads (Config.Fenced).
+// excluded from serving reads (Config.Quarantined).
 func (c *copies) unreadable(shard uint64, err error) error {
-	if errors.Is(err, mvcc.ErrClosed) || (errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Fenced(shard)) {
+	if errors.Is(err, mvcc.ErrClosed) || (errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Quarantined(shard)) {
 		return errors.Join(ErrStaleView, err)
 	}
 	return err
@@ -106,7 +106,7 @@ func (c *copies) Describe(_ context.Context, req *kvdpb.DescribeRequest) (*kvdpb
 	if len(req.Shards) > link.MaxResolve {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: %d shards in one question", len(req.Shards))
 	}
-	resp := &kvdpb.DescribeResponse{NoRoom: c.cfg.NoRoom()}
+	resp := &kvdpb.DescribeResponse{NoRoom: c.cfg.NoCapacity()}
 	for _, id := range req.Shards {
 		if rep, ok := c.cfg.Replicas.Replica(id); ok {
 			resp.Replicas = append(resp.Replicas, report(rep, req.Brief))

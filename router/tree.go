@@ -36,7 +36,7 @@ func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []key
 		if err != nil {
 			return nil, clientError(err)
 		}
-		t := &tree{r: r.reads, req: req, p: readPoint{at: at, stamp: g.Stamp}, allowed: allowed, resp: &kvdpb.TreeResponse{Revision: at}}
+		t := &tree{r: r.reads, req: req, p: readPoint{at: at, reading: g.Reading}, allowed: allowed, resp: &kvdpb.TreeResponse{Revision: at}}
 		if err = t.page(ctx); err == nil {
 			t.resp.Gaps = joinGaps(t.resp.Gaps)
 			return t.resp, nil
@@ -215,11 +215,11 @@ func joinGaps(gaps []*kvdpb.TreeGap) []*kvdpb.TreeGap {
 // span, and also returns the portion of span that it has covered. After an error, that portion is
 // the key range that could not be read.
 func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*kvdpb.TreeNode, keyspace.Span, error) {
-	patience := treeShardTimeout
+	timeout := treeShardTimeout
 	if t.gaps() > 0 {
-		patience = treeShortTimeout
+		timeout = treeShortTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	f := t.r.shardClient.takeFlight()
 	defer t.r.shardClient.putFlight(f)
@@ -234,7 +234,7 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 			if rep != nil {
 				resp, err = t.r.copies.readChildren(ctx, rep, req)
 			} else {
-				resp, err = t.r.askChildren(ctx, member, req)
+				resp, err = t.r.requestChildren(ctx, member, req)
 			}
 			if err == nil {
 				return resp.Nodes, keyspace.Span{Start: spec.span.Start, End: resp.End}, nil
@@ -249,8 +249,8 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 	}
 }
 
-// askChildren asks another member to list the children of a prefix from its replica.
-func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
+// requestChildren asks another member to list the children of a prefix from its replica.
+func (r *reader) requestChildren(ctx context.Context, member uint64, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
 	conn, err := r.shardClient.conn(member)
 	if err != nil {
 		return nil, err

@@ -109,7 +109,7 @@ func (x *transactions) deleteAcross(ctx context.Context, f *flight, req *pb.Dele
 // sendStep sends a step of a cross-shard transaction to the owner of the shard that contains span.
 // If once is set, a step that may have been executed is not retried.
 func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest, once bool) (*kvdpb.PartReply, error) {
-	res, err := x.shardClient.askOwner(ctx, &op{kind: link.OpPart, part: m, span: span, write: once})
+	res, err := x.shardClient.requestOwner(ctx, &op{kind: link.OpPart, part: m, span: span, write: once})
 	if err != nil {
 		return nil, err
 	}

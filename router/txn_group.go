@@ -57,11 +57,11 @@ func hadNoEffect(err error) bool {
 // That is the sequencer's member, unless another one owns all the transaction's shards.
 func (x *transactions) chooseCoordinator(attempt int, keys func() []eval.Touch) uint64 {
 	// Routes may be outdated, and only the sequencer's member can do without them.
-	if attempt == 0 && monotime.Now() >= x.spreadUntil.Load()-int64(spreadMemory/2) {
+	if attempt == 0 && monotime.MonoNow() >= x.spreadUntil.Load()-int64(spreadMemory/2) {
 		member := x.soleOwner(keys())
 		if member == 0 {
-			x.spreadUntil.Store(monotime.After(spreadMemory))
-		} else if monotime.Now() >= x.spreadUntil.Load() {
+			x.spreadUntil.Store(monotime.MonoAfter(spreadMemory))
+		} else if monotime.MonoNow() >= x.spreadUntil.Load() {
 			return member
 		}
 	}

@@ -99,14 +99,14 @@ func (o owners) Delivery(err error) coordinator.Delivery {
 		return coordinator.NotSent
 	case hadNoEffect(err) || isTooLarge(err):
 		return coordinator.Refused
-	case errors.As(err, new(*shard.DamagedError)) || status.Code(err) != codes.Unknown:
+	case errors.As(err, new(*shard.CorruptError)) || status.Code(err) != codes.Unknown:
 		return coordinator.Failed
 	}
 	return coordinator.Unknown
 }
 
 func (o owners) Call(ctx context.Context, key []byte, m *kvdpb.PartRequest) (*kvdpb.PartReply, error) {
-	res, err := o.askOwner(ctx, &op{kind: link.OpPart, part: m, span: keyspace.Key(key)})
+	res, err := o.requestOwner(ctx, &op{kind: link.OpPart, part: m, span: keyspace.Key(key)})
 	if err != nil {
 		return nil, err
 	}

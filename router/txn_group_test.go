@@ -174,7 +174,7 @@ func TestStepErrorsAreClassified(t *testing.T) {
 		coordinator.Unknown: {ambiguous, link.ErrConnectionLost, link.ErrFrame, context.Canceled, endOf(shard.ErrClosed)},
 		coordinator.NotSent: {peer.ErrNotConnected, peer.ErrBacklog},
 		coordinator.Refused: {&shard.NotOwnerError{}, shard.ErrLatchLost, link.ErrNoReplica, peer.ErrFrameTooLarge},
-		coordinator.Failed:  {rpctypes.ErrGRPCRequestTooManyRequests, &shard.DamagedError{}},
+		coordinator.Failed:  {rpctypes.ErrGRPCRequestTooManyRequests, &shard.CorruptError{}},
 	} {
 		for _, err := range errs {
 			require.Equal(t, want, owners{}.Delivery(err), err)

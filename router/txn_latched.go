@@ -70,9 +70,9 @@ type shardPart struct {
 	leases, attachable []int64
 
 	epoch uint64
-	// asked is set once the latches have been requested. latched is set once the owner has granted
+	// requested is set once the latches have been requested. latched is set once the owner has granted
 	// them, and epoch then holds that owner's epoch.
-	asked, latched bool
+	requested, latched bool
 	// used is set if evaluating the transaction read from this shard or produced writes to it.
 	used    bool
 	effects []*kvdpb.KeyEffect
@@ -210,7 +210,7 @@ func (a *latchedTxn) latch(ctx context.Context) error {
 	for _, p := range a.parts {
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Latch{Latch: &kvdpb.PartLatch{Spans: p.spans, Reads: p.reads, Heads: p.heads, Leases: p.leases}}
-		p.asked = true
+		p.requested = true
 		reply, err := a.x.sendStep(ctx, p.extent, m, true)
 		if err != nil {
 			return err
@@ -330,7 +330,7 @@ func (a *latchedTxn) narrow() {
 // shard until they expire.
 func (a *latchedTxn) release(parts []*shardPart) {
 	for _, p := range parts {
-		if !p.asked {
+		if !p.requested {
 			continue
 		}
 		m := a.request(p)
@@ -362,7 +362,7 @@ func (a *latchedTxn) confirm(ctx context.Context) (int64, error) {
 	for _, p := range a.parts {
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Confirm{Confirm: &kvdpb.PartConfirm{
-			Revision: g.First, SeqEpoch: g.Stamp.SeqEpoch, Reading: int64(g.Stamp.Reading),
+			Revision: g.First, SeqEpoch: g.Reading.SeqEpoch, Reading: int64(g.Reading.Reading),
 		}}
 		group.Go(func() error {
 			_, err := a.x.sendStep(ctx, p.extent, m, true)
@@ -382,7 +382,7 @@ const maxBackoff = 200 * time.Millisecond
 // transaction's own request to release its latches.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
-		timeutil.Sleep(ctx, backoff.Delay(minProbeDelay, maxBackoff, attempt))
+		timeutil.Sleep(ctx, backoff.BackoffDelay(minProbeDelay, maxBackoff, attempt))
 	}
 }
 

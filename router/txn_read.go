@@ -103,7 +103,7 @@ func (l *latchedReader) evaluate(ctx context.Context) (*eval.Result, error) {
 		if err != nil {
 			return nil, err
 		}
-		bounds = eval.Bounds{Current: g.First, Compact: g.Stamp.CompactRevision}
+		bounds = eval.Bounds{Current: g.First, Compact: g.Reading.CompactRevision}
 	}
 	return eval.Txn(ctx, l, l.a.req, bounds)
 }
@@ -258,8 +258,8 @@ func (r *reader) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, 
 		if err != nil {
 			return Response{}, err
 		}
-		reader := &pointInTime{r: r, ctx: ctx, p: readPoint{at: g.First, stamp: g.Stamp}}
-		res, err := eval.Txn(ctx, reader, req, eval.Bounds{Current: g.First, Compact: g.Stamp.CompactRevision})
+		reader := &pointInTime{r: r, ctx: ctx, p: readPoint{at: g.First, reading: g.Reading}}
+		res, err := eval.Txn(ctx, reader, req, eval.Bounds{Current: g.First, Compact: g.Reading.CompactRevision})
 		if err == nil {
 			res.Finish(g.First)
 			return Response{Message: res.Txn, Revision: g.First}, nil
@@ -283,7 +283,7 @@ func (t *pointInTime) point(rev int64) readPoint {
 	if rev == 0 {
 		return t.p
 	}
-	return readPoint{at: rev, stamp: t.p.stamp}
+	return readPoint{at: rev, reading: t.p.reading}
 }
 
 // Head implements eval.Reader.

@@ -71,7 +71,7 @@ func nextAuthStep(state *authstate.State, password string, cost int) (cmd *kvdpb
 	root, wanted := state.User(authstate.Root), &kvdpb.AuthPutUser{Name: authstate.Root, NoPassword: password == ""}
 	hash := root.GetPasswordHash()
 	outdated := password != "" &&
-		(passwordhash.Cost(hash) > passwordhash.MaxCost(cost) || bcrypt.CompareHashAndPassword(hash, []byte(password)) != nil)
+		(passwordhash.HashCost(hash) > passwordhash.MaxHashCost(cost) || bcrypt.CompareHashAndPassword(hash, []byte(password)) != nil)
 	if outdated {
 		if wanted.PasswordHash, err = bcrypt.GenerateFromPassword([]byte(password), cost); err != nil {
 			return nil, err
@@ -103,7 +103,7 @@ func rootPassword(cfg *config.Config) (string, error) {
 	if cfg.RootPasswordFile == "" {
 		return "", nil
 	}
-	password, err := passwordfile.Read(cfg.RootPasswordFile)
+	password, err := passwordfile.ReadFile(cfg.RootPasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("--auth-bootstrap-password-file: %w", err)
 	}

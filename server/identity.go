@@ -53,11 +53,11 @@ func (m *Member) verifyIdentity(ctx context.Context) error {
 // warnIfSwapped warns if --name selects another initial member of the same cluster than the data
 // directory does. It is no error, because members that have swapped their directories can serve.
 func (m *Member) warnIfSwapped() {
-	id, cfg, stored := m.host.Identity, m.host.Config, m.host.Dir.Stamp().Name
-	if id.Birth == nil || stored == cfg.Name {
+	id, cfg, stored := m.host.Identity, m.host.Config, m.host.Dir.Identity().Name
+	if id.Bootstrap == nil || stored == cfg.Name {
 		return
 	}
-	if named := id.Birth.Member(cfg.Name); named != nil && named.Id != id.Member {
+	if named := id.Bootstrap.Member(cfg.Name); named != nil && named.Id != id.Member {
 		m.cluster.Log.Warn("the data directory belongs to another member of this cluster, and this process runs as that member; check --data-dir",
 			zap.String("data-dir", cfg.DataDir), zap.String("belongs-to", stored), zap.String("name", cfg.Name))
 	}

@@ -22,8 +22,8 @@ import (
 // incarnation waits until a member has recorded its cluster's incarnation ID, and returns it.
 func (c *testCluster) incarnation(t *testing.T, i int) datadir.ID {
 	dir := c.members[i].host.Dir
-	require.Eventually(t, func() bool { return dir.Stamp().Incarnation != 0 }, time.Minute, 5*time.Millisecond)
-	return dir.Stamp().Incarnation
+	require.Eventually(t, func() bool { return dir.Identity().Incarnation != 0 }, time.Minute, 5*time.Millisecond)
+	return dir.Identity().Incarnation
 }
 
 // Members boot without their volumes and form an empty cluster, which then meets a real directory.
@@ -83,7 +83,7 @@ func TestForcingASingleMemberWithoutBumpRenewsOnlyItsIncarnation(t *testing.T) {
 	c.stop(0)
 	c.startWith(t, func(cfg *config.Config) { cfg.ForceNewCluster, cfg.BumpRevision = true, 0 }, 0)
 	require.NotEqual(t, before, c.incarnation(t, 0))
-	require.Equal(t, []datadir.ID{before}, c.members[0].host.Dir.Stamp().ForcedFrom)
+	require.Equal(t, []datadir.ID{before}, c.members[0].host.Dir.Identity().ForcedFrom)
 	second, err := c.client(t, 0).Put(t.Context(), "k", "v")
 	require.NoError(t, err)
 	require.Equal(t, first.Header.ClusterId, second.Header.ClusterId)

@@ -48,7 +48,7 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 	for _, m := range levels.Members {
 		require.NoError(t, m.Err)
 		require.Equal(t, version.Version, m.Version)
-		require.Equal(t, version.Oldest, m.Stamped, "the way back is open")
+		require.Equal(t, version.Oldest, m.Recorded, "the way back is open")
 	}
 	require.Contains(t, c.firstHello(t, 0, 2, probe), "has taken part in the cluster already", "as the first release answers it")
 
@@ -85,7 +85,7 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 
 	// A joining member's version is checked before it writes anything.
 	id := c.grow(t, 0, false)
-	conn, err := peer.Ask(c.peers[1], nil)
+	conn, err := peer.DialAsNonMember(c.peers[1], nil)
 	require.NoError(t, err)
 	defer conn.Close()
 	_, err = kvdpb.NewMembershipClient(conn).Describe(t.Context(), &kvdpb.MembershipRequest{})

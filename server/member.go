@@ -104,12 +104,12 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 		return err
 	}
 	watcher := monitor.New(m.cluster)
-	seats := &seat.Factory{
+	tenantMembers := &seat.Factory{
 		HostCluster: m.cluster, Tunnels: tunnel.NewSet(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
 		Memory: memlimit.NewPools(0),
 	}
-	m.tenants.Register(m.host.Mesh.Registrar(), tenantnode.Runtime{Open: seats.Open, CheckSpace: spaceCheck(m.server.Space)})
-	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
+	m.tenants.Register(m.host.Mesh.Registrar(), tenantnode.Runtime{Open: tenantMembers.Open, CheckSpace: spaceCheck(m.server.Space)})
+	if err := m.host.Listen(m.cluster.Receiver(), tenantMembers.Tunnels); err != nil {
 		return err
 	}
 	if m.recovery.Paused() {

@@ -37,7 +37,7 @@ type testCluster struct {
 }
 
 // freeURL returns a URL with an unused port.
-func freeURL(t testing.TB) string { return "http://" + loopback.Address(t) }
+func freeURL(t testing.TB) string { return "http://" + loopback.LoopbackAddress(t) }
 
 func newCluster(t testing.TB, n int) *testCluster {
 	c := &testCluster{dir: t.TempDir(), members: make([]*Member, n)}

@@ -66,7 +66,8 @@ func TestSplitsAndMergesUnderLoadLoseNoWrites(t *testing.T) {
 				written[left] = v
 				mu.Unlock()
 				got, err := cli.Get(ctx, left)
-				if errs[n] = err; err == nil && (len(got.Kvs) != 1 || string(got.Kvs[0].Value) != v) {
+				errs[n] = err
+				if err == nil && (len(got.Kvs) != 1 || string(got.Kvs[0].Value) != v) {
 					errs[n] = fmt.Errorf("%s is %v after %s was written", left, got.Kvs, v)
 				}
 			}

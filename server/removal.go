@@ -42,7 +42,7 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 				}
 				probes++
 			}
-			again = time.After(backoff.Delay(minRemovalRetry, maxRemovalRetry, probes))
+			again = time.After(backoff.BackoffDelay(minRemovalRetry, maxRemovalRetry, probes))
 		}
 		select {
 		case <-again:

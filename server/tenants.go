@@ -38,7 +38,7 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	clientTLS = tenantnode.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
 	return serving.Hosted{TLS: clientTLS, Tenants: tenantnode.New(tenantnode.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
-		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
+		Alive: c.Alive, Overloaded: h.Raft.Overloaded, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
 		Events: c.EventLog, Healthy: c.Fitness.Healthy,
 		Read: func(ctx context.Context) error {
 			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
@@ -59,7 +59,7 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 // for a restore of the given size.
 func spaceCheck(guard *space.Guard) func(bytes int64) error {
 	return func(bytes int64) error {
-		disks, err := guard.Rooms()
+		disks, err := guard.Disks()
 		if err != nil {
 			return err
 		}

@@ -72,7 +72,7 @@ const chaosKeys = 40
 func chaosKey(i int) string { return fmt.Sprintf("key-%02d", i) }
 
 func TestHistoryIsLinearizableUnderRandomFaults(t *testing.T) {
-	seed := testseed.New(t)
+	seed := testseed.NewSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 
 	c := &chaos{t: t, seq: newFakeSequencer(), g: newFakeGroup(t), stop: make(chan struct{})}

@@ -166,7 +166,7 @@ func FuzzShardCommand(f *testing.F) {
 		require.NoError(t, err)
 		var again shardstate.State
 		err = again.Load(record, s.AppendProgress(nil))
-		if newer := (*protocheck.Error)(nil); errors.As(err, &newer) {
+		if newer := (*protocheck.UnknownFieldError)(nil); errors.As(err, &newer) {
 			return // the command was of a newer kvd, whose state this one leaves alone
 		}
 		require.NoError(t, err)

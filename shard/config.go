@@ -54,12 +54,12 @@ type Config struct {
 	// the replica starts or installs a snapshot during a split. It runs on the apply goroutine and
 	// must not block.
 	OnReshape func()
-	// OnBroken is called once, on the apply goroutine, if corruption prevents the replica from
+	// OnFailed is called once, on the apply goroutine, if corruption prevents the replica from
 	// applying its log. The replica must then be replaced.
-	OnBroken func(shard uint64, err error)
-	// Spared reports whether other replicas can serve the shard while this one is corrupt. It may
+	OnFailed func(shard uint64, err error)
+	// Replaceable reports whether other replicas can serve the shard while this one is corrupt. It may
 	// be nil.
-	Spared func(shard uint64) bool
+	Replaceable func(shard uint64) bool
 
 	// Level returns the cluster compatibility level as applied by this member. The default is the
 	// newest level of this build.
@@ -189,11 +189,11 @@ func (c *Config) fill() error {
 	if c.OnOwner == nil {
 		c.OnOwner = func(uint64, bool) {}
 	}
-	if c.OnBroken == nil {
-		c.OnBroken = func(uint64, error) {}
+	if c.OnFailed == nil {
+		c.OnFailed = func(uint64, error) {}
 	}
-	if c.Spared == nil {
-		c.Spared = func(uint64) bool { return false }
+	if c.Replaceable == nil {
+		c.Replaceable = func(uint64) bool { return false }
 	}
 	var errs []error
 	for what, missing := range map[string]bool{

@@ -17,7 +17,7 @@ import (
 //
 // Most requests and nearly all log entries never touch the corrupt data. So the replica keeps
 // voting and serving until package manager has replaced it. Only requests that need the corrupt
-// data fail (see Replica.damaged). If a log entry needs that data, the replica stops applying, so
+// data fail (see Replica.corrupt). If a log entry needs that data, the replica stops applying, so
 // that its store stays at a valid log index.
 
 // Prepare opens the replica's store ahead of Open. It reports corruption that prevents a start
@@ -54,17 +54,17 @@ func (r *Replica) closeStore(store *mvcc.Store) error {
 		return nil
 	}
 	err = fmt.Errorf("shard %d: close: %w", r.cfg.Shard, err)
-	if store.Damage() != nil || r.Broken() != nil || errors.Is(err, mvcc.ErrCorrupt) {
+	if store.Damage() != nil || r.Failed() != nil || errors.Is(err, mvcc.ErrCorrupt) {
 		r.log.Warn("a damaged store did not close cleanly", zap.Error(err))
 		return nil
 	}
 	return err
 }
 
-// Broken returns the error that stopped the replica from applying its log, or nil. A broken replica
+// Failed returns the error that stopped the replica from applying its log, or nil. A broken replica
 // still votes.
-func (r *Replica) Broken() error {
-	if p := r.broken.Load(); p != nil {
+func (r *Replica) Failed() error {
+	if p := r.failed.Load(); p != nil {
 		return *p
 	}
 	return nil
@@ -78,7 +78,7 @@ func (r *Replica) StepDown(ctx context.Context, to uint64) error { return r.driv
 
 // Break marks a replica that failed to start as broken.
 func (r *Replica) Break(err error) {
-	r.broken.CompareAndSwap(nil, &err)
+	r.failed.CompareAndSwap(nil, &err)
 	r.disown()
 }
 
@@ -88,16 +88,16 @@ func (r *Replica) breakDown(err error) error {
 	if !errors.Is(err, mvcc.ErrCorrupt) {
 		return err
 	}
-	if r.broken.CompareAndSwap(nil, &err) {
+	if r.failed.CompareAndSwap(nil, &err) {
 		r.disown()
 		if t := r.tenure.Load(); t != nil {
 			t.End()
 			t.failInFlight(r.ambiguous(err))
 		}
 		r.notifyChange()
-		r.cfg.OnBroken(r.cfg.Shard, err)
+		r.cfg.OnFailed(r.cfg.Shard, err)
 	}
-	return fmt.Errorf("%w: %w", multiraft.ErrBroken, err)
+	return fmt.Errorf("%w: %w", multiraft.ErrFailed, err)
 }
 
 // disown makes the replica report that it knows no owner. A replica that has stopped applying its
@@ -118,19 +118,19 @@ func unreadable(err error) error {
 	return err
 }
 
-// damaged returns the error for a request that needs corrupt data. Nothing was written.
-func (r *Replica) damaged(cause error) error {
-	if r.cfg.Spared(r.cfg.Shard) {
+// corrupt returns the error for a request that needs corrupt data. Nothing was written.
+func (r *Replica) corrupt(cause error) error {
+	if r.cfg.Replaceable(r.cfg.Shard) {
 		// Another replica will take over, so the router should retry.
 		return fmt.Errorf("%w: its data is damaged: %w", ErrClosed, cause)
 	}
-	return &DamagedError{Shard: r.cfg.Shard, Dir: r.cfg.Dir, Cause: cause}
+	return &CorruptError{Shard: r.cfg.Shard, Dir: r.cfg.Dir, Cause: cause}
 }
 
 // notServing is the error for a request to a replica that does not serve.
 func (r *Replica) notServing() error {
-	if err := r.Broken(); err != nil && !r.cfg.Spared(r.cfg.Shard) {
-		return r.damaged(err)
+	if err := r.Failed(); err != nil && !r.cfg.Replaceable(r.cfg.Shard) {
+		return r.corrupt(err)
 	}
 	return r.notOwner()
 }

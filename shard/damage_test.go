@@ -69,7 +69,7 @@ func damaged(t *testing.T, disk *badDisk, mutate func(*Config)) *fakeNode {
 func TestOnlyReadsOfCorruptDataFail(t *testing.T) {
 	var spared atomic.Bool
 	disk := &badDisk{}
-	n := damaged(t, disk, func(c *Config) { c.Spared = func(uint64) bool { return spared.Load() } })
+	n := damaged(t, disk, func(c *Config) { c.Replaceable = func(uint64) bool { return spared.Load() } })
 	disk.reads.Store(true)
 	// A put reads the unreadable old value only if PrevKv is set.
 	replace := func() *Request {
@@ -79,7 +79,7 @@ func TestOnlyReadsOfCorruptDataFail(t *testing.T) {
 	}
 	for _, req := range []func() *Request{func() *Request { return getReq("old") }, replace} {
 		a := <-call(n.replica, req())
-		var lost *DamagedError
+		var lost *CorruptError
 		require.ErrorAs(t, a.err, &lost)
 		require.ErrorContains(t, a.err, "shard 7")
 		require.ErrorContains(t, a.err, "restore a snapshot")
@@ -89,17 +89,17 @@ func TestOnlyReadsOfCorruptDataFail(t *testing.T) {
 		require.ErrorIs(t, a.err, ErrClosed)
 		spared.Store(false)
 	}
-	require.NoError(t, n.replica.Broken())
+	require.NoError(t, n.replica.Failed())
 	disk.reads.Store(false)
 	require.Len(t, await(t, call(n.replica, getReq("old"))).Range.Kvs, 1)
 }
 
-// A replica that cannot apply its log calls OnBroken once, and from then on reports that the shard
+// A replica that cannot apply its log calls OnFailed once, and from then on reports that the shard
 // has no owner.
 func TestReplicaStopsServingAfterDiskWriteError(t *testing.T) {
 	broken := make(chan error, 2)
 	disk := &badDisk{}
-	n := damaged(t, disk, func(c *Config) { c.OnBroken = func(_ uint64, err error) { broken <- err } })
+	n := damaged(t, disk, func(c *Config) { c.OnFailed = func(_ uint64, err error) { broken <- err } })
 	await(t, call(n.replica, putReq("k", "v")))
 	n.pause(true)
 	cmd, err := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{}}})
@@ -109,15 +109,15 @@ func TestReplicaStopsServingAfterDiskWriteError(t *testing.T) {
 	synced := n.replica.Sync()
 	applied := n.replica.Apply([]multiraft.Entry{{Index: 1 << 20, Cmd: cmd}})
 	n.applying.Unlock()
-	require.ErrorIs(t, synced, multiraft.ErrBroken)
-	require.ErrorIs(t, applied, multiraft.ErrBroken)
+	require.ErrorIs(t, synced, multiraft.ErrFailed)
+	require.ErrorIs(t, applied, multiraft.ErrFailed)
 	require.ErrorIs(t, <-broken, syscall.EIO)
 	require.Empty(t, broken)
-	require.Equal(t, PhaseBroken, n.replica.Phase())
+	require.Equal(t, PhaseFailed, n.replica.Phase())
 	owner, _ := n.replica.Owner()
 	require.Zero(t, owner)
 	a := <-call(n.replica, getReq("k"))
-	var lost *DamagedError
+	var lost *CorruptError
 	require.ErrorAs(t, a.err, &lost)
 	disk.writes.Store(false)
 	n.stop()
@@ -149,6 +149,6 @@ func TestOpeningReplicaWithMissingStoreFilesReportsCorruption(t *testing.T) {
 	require.ErrorIs(t, err, mvcc.ErrCorrupt)
 	r.Break(err)
 	a := <-call(r, getReq("k"))
-	var lost *DamagedError
+	var lost *CorruptError
 	require.True(t, errors.As(a.err, &lost), "%v", a.err)
 }

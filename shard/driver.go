@@ -76,7 +76,7 @@ func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
 	led := d.mu.leading
 	d.mu.leading = leads
 	switch {
-	case d.r.broken.Load() != nil:
+	case d.r.failed.Load() != nil:
 		// A replica that can no longer apply its log never claims ownership. Package manager
 		// transfers its raft leadership to another replica.
 	case leads && !led:
@@ -124,7 +124,7 @@ func (d *driver) drive(ctx context.Context) {
 	if !d.catchUp(ctx) {
 		return
 	}
-	delay := backoff.New(driveRetryFirst, driveRetryMax)
+	delay := backoff.NewBackoff(driveRetryFirst, driveRetryMax)
 	for ctx.Err() == nil {
 		changed := d.r.changes()
 		acted, err := d.step(ctx)
@@ -147,7 +147,7 @@ func (d *driver) drive(ctx context.Context) {
 // catchUp waits until this replica has applied all committed entries, so that its ownership claim
 // is based on the current epoch. It returns false if ctx ends first.
 func (d *driver) catchUp(ctx context.Context) bool {
-	delay := backoff.New(catchUpFirst, driveRetryMax)
+	delay := backoff.NewBackoff(catchUpFirst, driveRetryMax)
 	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, d.cfg.scaled(catchUpTimeout))
 		err := d.cfg.Raft.ReadIndex(attempt)
@@ -209,7 +209,7 @@ func (d *driver) claim(o ownership.State) []*kvdpb.ShardCommand {
 
 		ReadLeaseMillis: ownership.LeaseMillis(d.cfg.Election),
 	}}}}
-	if o.Spares(d.cfg.Member) {
+	if o.SkipsWait(d.cfg.Member) {
 		all = append(all, servingOf(o.Epoch+1))
 	}
 	return all

@@ -51,21 +51,21 @@ func (e *AmbiguousError) Error() string {
 
 func (e *AmbiguousError) Unwrap() error { return e.Cause }
 
-// DamagedError means that the request needs data that is corrupt on this member, and that no other
+// CorruptError means that the request needs data that is corrupt on this member, and that no other
 // replica can serve it.
-type DamagedError struct {
+type CorruptError struct {
 	Shard uint64
 	// Dir is the store's directory.
 	Dir   string
 	Cause error
 }
 
-func (e *DamagedError) Error() string {
+func (e *CorruptError) Error() string {
 	return fmt.Sprintf("the data of shard %d in %s is damaged, and too few other replicas are available to replace it: "+
 		"restart their members, or restore a snapshot if there are none (%v)", e.Shard, e.Dir, e.Cause)
 }
 
-func (e *DamagedError) Unwrap() error { return e.Cause }
+func (e *CorruptError) Unwrap() error { return e.Cause }
 
 // ErrSpanMoving means that the keys are being moved to another shard: their split has begun, and
 // the child does not serve yet. The router waits for a newer range map.

@@ -22,8 +22,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// patience is the timeout of every wait in these tests. Only a failing test reaches it.
-const patience = 2 * time.Minute
+// waitTimeout is the timeout of every wait in these tests. Only a failing test reaches it.
+const waitTimeout = 2 * time.Minute
 
 // fakeSequencer is a sequencer whose clock the test advances manually.
 type fakeSequencer struct {
@@ -58,8 +58,8 @@ func (s *fakeSequencer) set(f func()) {
 	f()
 }
 
-func (s *fakeSequencer) stampLocked() ownership.Stamp {
-	return ownership.Stamp{SeqEpoch: s.mu.epoch, Reading: s.mu.reading, AuthVersion: s.mu.auth, CompactRevision: s.mu.compact}
+func (s *fakeSequencer) readingLocked() ownership.Reading {
+	return ownership.Reading{SeqEpoch: s.mu.epoch, Reading: s.mu.reading, AuthVersion: s.mu.auth, CompactRevision: s.mu.compact}
 }
 
 // pass counts a sequencer request, and blocks it while mu.held is set.
@@ -91,7 +91,7 @@ func (s *fakeSequencer) Allocate(ctx context.Context, n int, auth uint64) (owner
 	if auth != s.mu.auth && auth != ownership.AuthExempt {
 		return ownership.Grant{}, ownership.ErrOldAuth
 	}
-	g := ownership.Grant{First: s.mu.last + 1, Stamp: s.stampLocked()}
+	g := ownership.Grant{First: s.mu.last + 1, Reading: s.readingLocked()}
 	s.mu.last += int64(n)
 	return g, nil
 }
@@ -109,7 +109,7 @@ func (s *fakeSequencer) current() (ownership.Grant, error) {
 	if s.mu.notServing {
 		return ownership.Grant{}, &ownership.ErrNotServing{SeqEpoch: s.mu.epoch}
 	}
-	return ownership.Grant{First: s.mu.last, Stamp: s.stampLocked()}, nil
+	return ownership.Grant{First: s.mu.last, Reading: s.readingLocked()}, nil
 }
 
 func (s *fakeSequencer) TryCurrent() (ownership.Grant, bool) {
@@ -123,14 +123,14 @@ func (s *fakeSequencer) TryCurrent() (ownership.Grant, bool) {
 	return g, err == nil
 }
 
-func (s *fakeSequencer) Probe(context.Context) (ownership.Stamp, error) {
+func (s *fakeSequencer) Probe(context.Context) (ownership.Reading, error) {
 	g, err := s.current()
 	s.set(func() { s.mu.probes++ })
-	return g.Stamp, err
+	return g.Reading, err
 }
 
-func (*fakeSequencer) OverlapRoundTrip() time.Duration     { return 0 }
-func (*fakeSequencer) LocalClock() (ownership.Stamp, bool) { return ownership.Stamp{}, false }
+func (*fakeSequencer) OverlapRoundTrip() time.Duration       { return 0 }
+func (*fakeSequencer) LocalClock() (ownership.Reading, bool) { return ownership.Reading{}, false }
 
 func (*fakeSequencer) BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error) {
 	panic("requests to this sequencer do not overlap")
@@ -528,7 +528,7 @@ func (g *fakeGroup) wait(ctx context.Context, ok func() bool) error {
 // until waits until ok returns true.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for !ok() {
 		if time.Now().After(deadline) {
 			t.Fatalf("it never came to this: %s", what)

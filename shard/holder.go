@@ -37,13 +37,13 @@ type holder struct {
 	// out is the evaluated write that is passed to the pipeline.
 	out pipeline.Write
 
-	// unwatch unregisters the context callback that [holder.Unsettled] has registered.
+	// unwatch unregisters the context callback that [holder.Undecided] has registered.
 	unwatch atomic.Pointer[func() bool]
 	// trace is nil unless the request is traced.
 	trace *writeTrace
-	// answered ensures that the request gets only one response. The goroutine that sets it calls
+	// responded ensures that the request gets only one response. The goroutine that sets it calls
 	// Request.Done.
-	answered atomic.Bool
+	responded atomic.Bool
 }
 
 // sender is a request in the write pipeline, such as a client write. The implementations are built
@@ -51,7 +51,7 @@ type holder struct {
 type sender interface {
 	pipeline.Sender
 	moveTo(*tenure) error
-	answer(error)
+	respond(error)
 }
 
 // acquireLatches requests w.latches; see [latchwait.Wait.Acquire].
@@ -98,10 +98,10 @@ func (w *holder) letGo() {
 	w.t.pipeline.Discharge(w.out.Size)
 }
 
-// firstAnswer marks the request as answered. It returns true only for the first caller, which must
+// firstResponse marks the request as answered. It returns true only for the first caller, which must
 // then send the response.
-func (w *holder) firstAnswer() bool {
-	if !w.answered.CompareAndSwap(false, true) {
+func (w *holder) firstResponse() bool {
+	if !w.responded.CompareAndSwap(false, true) {
 		return false
 	}
 	if unwatch := w.unwatch.Load(); unwatch != nil {
@@ -124,27 +124,27 @@ func (w *holder) Abandon(err error) {
 // limits.
 func (w *holder) end(err error) {
 	w.t.pipeline.Discharge(w.out.Size)
-	w.answer(err)
+	w.respond(err)
 }
 
-func (w *holder) answer(err error) {
-	if w.firstAnswer() {
+func (w *holder) respond(err error) {
+	if w.firstResponse() {
 		w.req.Done(nil, err)
 	}
 }
 
-// Unsettled implements pipeline.Sender, for a write whose outcome may stay unknown for a long time.
+// Undecided implements pipeline.Sender, for a write whose outcome may stay unknown for a long time.
 // From now on, the client gets an [AmbiguousError] as soon as its context ends. The write itself
 // stays in flight.
-func (w *holder) Unsettled() {
+func (w *holder) Undecided() {
 	if w.req.Ctx.Done() == nil {
 		return
 	}
 	unwatch := context.AfterFunc(w.req.Ctx, func() {
-		w.answer(w.first.Ambiguous(w.req.Ctx.Err()))
+		w.respond(w.first.Ambiguous(w.req.Ctx.Err()))
 	})
 	w.unwatch.Store(&unwatch)
-	if w.answered.Load() {
+	if w.responded.Load() {
 		unwatch()
 	}
 }

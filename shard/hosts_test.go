@@ -83,7 +83,7 @@ func (s *runningSequencer) TryCurrent() (ownership.Grant, bool) {
 	return s.fakeSequencer.TryCurrent()
 }
 
-func (s *runningSequencer) Probe(ctx context.Context) (ownership.Stamp, error) {
+func (s *runningSequencer) Probe(ctx context.Context) (ownership.Reading, error) {
 	s.tick()
 	return s.fakeSequencer.Probe(ctx)
 }
@@ -101,7 +101,7 @@ func newHosts(t testing.TB, n int) *hosts {
 func makeHosts(t testing.TB, n int) *hosts {
 	h := &hosts{t: t, dir: t.TempDir(), seq: newRunningSequencer()}
 	for i := range n {
-		h.members = append(h.members, &host{id: uint64(i + 1), addr: loopback.Address(t)})
+		h.members = append(h.members, &host{id: uint64(i + 1), addr: loopback.LoopbackAddress(t)})
 	}
 	t.Cleanup(func() {
 		for _, m := range h.members {
@@ -210,10 +210,10 @@ func (h *hosts) owner(shard uint64) (*host, *Replica) {
 
 // do sends a request to the shard's current owner, and retries until it gets a response.
 func (h *hosts) do(shard uint64, make func() *Request) (*Reply, error) {
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		_, r := h.owner(shard)
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		req := make()
 		req.Ctx = ctx
 		a := <-forward(r, req)
@@ -268,7 +268,7 @@ func (h *hosts) check(shard uint64, want map[string]int64) {
 		if !ok {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		require.NoError(h.t, r.(*Replica).AwaitApplied(ctx, index))
 		cancel()
 		sn := r.(*Replica).Store().NewSnapshot()
@@ -303,7 +303,7 @@ func TestWritesSurviveOwnerCrashAndOwnershipTransfer(t *testing.T) {
 	maps.Copy(want, h.load(fakeShard, "b", 400))
 	for _, m := range h.members {
 		if m != lost {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 			require.NoError(t, m.raft.RequestSnapshot(ctx, fakeShard, true, 1))
 			cancel()
 		}
@@ -317,7 +317,7 @@ func TestWritesSurviveOwnerCrashAndOwnershipTransfer(t *testing.T) {
 	go func() { done <- h.load(fakeShard, "c", 400) }()
 	from, replica := h.owner(fakeShard)
 	to := h.members[from.id%3]
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	require.NoError(t, replica.Release(ctx, to.id, nil))
 	maps.Copy(want, <-done)
@@ -334,7 +334,7 @@ func TestReplicasMatchAfterSplitWhenOneChildStartsLate(t *testing.T) {
 	child := h.descriptor()
 	child.Shard, child.Parent, child.Generation = 8, fakeShard, 2
 	child.Start = keyspace.User([]byte("m"))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	require.NoError(t, parent.Split(ctx, child, 2, nil))
 

@@ -55,13 +55,14 @@ func (t *tenure) checkAuth(ctx context.Context, version uint64) (g ownership.Gra
 		g, err = grant, failure
 		close(done)
 	})
-	if <-done; err != nil {
+	<-done
+	if err != nil {
 		return g, err
 	}
-	if version != g.Stamp.AuthVersion && version != ownership.AuthExempt {
+	if version != g.Reading.AuthVersion && version != ownership.AuthExempt {
 		return g, ownership.ErrOldAuth
 	}
-	if !t.readLease.covers(g.Stamp) {
+	if !t.readLease.covers(g.Reading) {
 		t.readLease.renew()
 	}
 	return g, nil

@@ -187,7 +187,7 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	// result becomes ErrSpanMoving.
 	var result error
 	encoded, unsure := c.encoded, false
-	delays := backoff.New(driveRetryFirst, driveRetryMax)
+	delays := backoff.NewBackoff(driveRetryFirst, driveRetryMax)
 	// inTurn means that all earlier lease commands had been applied when c was last proposed. A
 	// rejection as out of sequence then proves that an earlier proposal of c has already applied.
 	for inTurn := previous == nil; ; inTurn = true {

@@ -16,7 +16,7 @@ import (
 func TestLeaseKeepAliveSucceedsAfterFailedCheckpoint(t *testing.T) {
 	g := newFakeGroup(t)
 	defer g.close()
-	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: patience} })
+	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: waitTimeout} })
 	g.lead(g.nodes[0])
 	r := g.nodes[0].replica
 	until(t, "node serves", r.Serving)
@@ -55,7 +55,7 @@ func TestLeaseKeepAliveSucceedsAfterFailedCheckpoint(t *testing.T) {
 		}
 	}
 	require.Len(t, others, count-lessor.MaxChanges)
-	wait, cancel := context.WithTimeout(t.Context(), patience)
+	wait, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for _, id := range others {
 		answer, err := s.Do(wait, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_KeepAlive{KeepAlive: id}})

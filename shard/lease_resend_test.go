@@ -20,7 +20,7 @@ import (
 func TestNewLeaseCommandWaitsWhileDroppedCommandsAreRetried(t *testing.T) {
 	g := newFakeGroup(t)
 	defer g.close()
-	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: patience} })
+	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: waitTimeout} })
 	g.lead(g.nodes[0])
 	r := g.nodes[0].replica
 	until(t, "node serves", r.Serving)

@@ -185,7 +185,7 @@ func (m *machine) applyWriteGroup(entries []multiraft.Entry) error {
 	for len(m.batches) < len(entries) {
 		m.batches = append(m.batches, command.Batch{})
 	}
-	if tracing.On() {
+	if tracing.TracingEnabled() {
 		m.began = time.Now()
 	}
 	staged := m.r.store.Load().NewBatch()

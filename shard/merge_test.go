@@ -66,10 +66,10 @@ func TestShardFrozenForMergeRejectsDataChanges(t *testing.T) {
 	require.Equal(t, shardstate.WrongEpoch, step(s, freezeCommand(2, 1, d)))
 	require.Equal(t, shardstate.BadMerge, step(s, freezeCommand(1, 1, leftShard())))
 	s.Txns.Records["t"] = &kvdpb.TxnRecord{}
-	require.Equal(t, shardstate.Unsettled, step(s, freezeCommand(1, 1, d)))
+	require.Equal(t, shardstate.Undecided, step(s, freezeCommand(1, 1, d)))
 	delete(s.Txns.Records, "t")
 	s.Txns.Prepared["t"] = &kvdpb.Prepared{}
-	require.Equal(t, shardstate.Unsettled, step(s, freezeCommand(1, 1, d)))
+	require.Equal(t, shardstate.Undecided, step(s, freezeCommand(1, 1, d)))
 	delete(s.Txns.Prepared, "t")
 	require.Equal(t, shardstate.Accepted, step(s, freezeCommand(1, 1, d)))
 	require.Equal(t, shardstate.MergePending, step(s, freezeCommand(1, 2, d)))
@@ -158,7 +158,7 @@ func TestMergeCommandsAreValidatedAndAppliedInOrder(t *testing.T) {
 	require.Equal(t, shardstate.MergePending, step(s, chunkCommand(1, 5, 2, nil)))
 
 	s.Txns.Prepared["t"] = &kvdpb.Prepared{}
-	require.Equal(t, shardstate.Unsettled, step(s, absorbCommand(1, 0, 1)))
+	require.Equal(t, shardstate.Undecided, step(s, absorbCommand(1, 0, 1)))
 	delete(s.Txns.Prepared, "t")
 	require.Equal(t, shardstate.OutOfSequence, step(s, absorbCommand(1, 1, 1)))
 	require.Equal(t, shardstate.WrongEpoch, step(s, absorbCommand(2, 0, 1)))

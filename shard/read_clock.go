@@ -53,7 +53,7 @@ const (
 // get calls done with a current revision that was requested after this call began.
 func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 	if g, ok := q.t.cfg.Sequencer.TryCurrent(); ok {
-		q.t.readLease.observe(g.Stamp)
+		q.t.readLease.observe(g.Reading)
 		done(g, nil)
 		return
 	}
@@ -107,7 +107,7 @@ func (q *readings) run() {
 		q.again(b.reads)
 		return
 	}
-	q.t.readLease.observe(g.Stamp)
+	q.t.readLease.observe(g.Reading)
 	for _, w := range b.reads {
 		w.done(g, nil)
 	}

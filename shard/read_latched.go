@@ -134,7 +134,7 @@ func (r *Replica) readError(err error) error {
 	case errors.Is(err, mvcc.ErrClosed):
 		return r.notOwner()
 	case errors.Is(err, mvcc.ErrCorrupt):
-		return r.damaged(err)
+		return r.corrupt(err)
 	}
 	return err
 }

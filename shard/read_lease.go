@@ -28,7 +28,7 @@ type readLease struct {
 	current atomic.Pointer[ownership.Lease]
 	// seen is a recent time on the sequencer's clock, though not necessarily the newest that the
 	// owner has received. The next renewal of the lease starts from this time.
-	seen atomic.Pointer[ownership.Stamp]
+	seen atomic.Pointer[ownership.Reading]
 
 	mu struct {
 		sync.Mutex
@@ -39,7 +39,7 @@ type readLease struct {
 
 type readLeaseWaiter struct {
 	ctx   context.Context
-	stamp ownership.Stamp
+	stamp ownership.Reading
 	done  func(error)
 }
 
@@ -59,7 +59,7 @@ var errOldReading = errors.New("reading of a former sequencer")
 
 // observe remembers a reading of the sequencer's clock, from which the next renewal of the read
 // lease starts.
-func (k *readLease) observe(s ownership.Stamp) {
+func (k *readLease) observe(s ownership.Reading) {
 	for {
 		old := k.seen.Load()
 		if old != nil && (s.SeqEpoch < old.SeqEpoch || (s.SeqEpoch == old.SeqEpoch && s.Reading < old.Reading+seenStep)) {
@@ -73,7 +73,7 @@ func (k *readLease) observe(s ownership.Stamp) {
 
 // covers reports whether the read lease was valid at s, a reading of the sequencer's clock. If the
 // lease is valid but due for renewal, covers starts the renewal in the background.
-func (k *readLease) covers(s ownership.Stamp) bool {
+func (k *readLease) covers(s ownership.Reading) bool {
 	l := k.current.Load()
 	if l == nil || !l.Covers(s, k.t.view().Ownership.Epoch) {
 		return false
@@ -86,7 +86,7 @@ func (k *readLease) covers(s ownership.Stamp) bool {
 
 // ensure calls done once the read lease is valid at s, a reading of the sequencer's clock, and
 // renews the lease if necessary. The caller must have passed s to observe.
-func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(error)) {
+func (k *readLease) ensure(ctx context.Context, s ownership.Reading, done func(error)) {
 	if k.covers(s) {
 		done(nil)
 		return
@@ -107,7 +107,8 @@ func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(err
 // sequencer. After an idle period both leases have expired, and now share one round trip.
 func (k *readLease) renewWithSequencer() {
 	if s, ok := k.t.cfg.Sequencer.LocalClock(); ok {
-		if k.observe(s); !k.covers(s) {
+		k.observe(s)
+		if !k.covers(s) {
 			k.renew()
 		}
 	}
@@ -214,7 +215,7 @@ func (t *tenure) Confirm(ctx context.Context, done func(ownership.Grant, error))
 			done(ownership.Grant{}, err)
 			return
 		}
-		t.readLease.ensure(ctx, g.Stamp, func(err error) {
+		t.readLease.ensure(ctx, g.Reading, func(err error) {
 			if errors.Is(err, errOldReading) {
 				t.Confirm(ctx, done)
 				return

@@ -25,8 +25,8 @@ type Replica struct {
 	store atomic.Pointer[mvcc.Store]
 	// loaded is set if [Replica.Prepare] has already loaded the shard's state from the store.
 	loaded bool
-	// broken is the error that stopped apply, if any.
-	broken  atomic.Pointer[error]
+	// failed is the error that stopped apply, if any.
+	failed  atomic.Pointer[error]
 	view    atomic.Pointer[shardstate.View]
 	applied appliedIndex
 	// tenure holds the state that this process needs as the shard's owner, such as latches and the
@@ -158,8 +158,8 @@ const (
 	// raft log, but no snapshot. The log lacks some of the shard's data, so the replica must be
 	// replaced.
 	PhaseUnfed Phase = "unfed"
-	// PhaseBroken means that the replica's store is corrupt, so the replica only votes.
-	PhaseBroken Phase = "broken"
+	// PhaseFailed means that the replica's store is corrupt, so the replica only votes.
+	PhaseFailed Phase = "broken"
 )
 
 // Owns reports whether a replica in this phase is the owner of its shard, or is about to be.
@@ -172,8 +172,8 @@ func (p Phase) Serves() bool { return p == PhaseServing || p == PhaseSplitting |
 func (r *Replica) Phase() Phase {
 	t := r.tenure.Load()
 	switch {
-	case r.broken.Load() != nil:
-		return PhaseBroken
+	case r.failed.Load() != nil:
+		return PhaseFailed
 	case t != nil && t.Serves() && t.frozen.Load():
 		return PhaseMerging
 	case t != nil && t.Serves():

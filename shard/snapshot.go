@@ -121,7 +121,7 @@ type fileCopies struct {
 func (c fileCopies) Stage(index, keep uint64) (*transfer.Staging, error) {
 	staging, err := c.Store.Stage(index, keep)
 	if errors.Is(err, mvcc.ErrCorrupt) {
-		err = fmt.Errorf("%w: %w", multiraft.ErrBroken, err) // Install then fails in the same way
+		err = fmt.Errorf("%w: %w", multiraft.ErrFailed, err) // Install then fails in the same way
 	}
 	return staging, err
 }

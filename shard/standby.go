@@ -60,7 +60,7 @@ func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdp
 		w.end(err)
 	} else if err := w.evaluate(ctx); err != nil || len(w.out.Foreign) == 0 {
 		w.letGo()
-		w.answer(err)
+		w.respond(err)
 	} else {
 		w.send(w)
 	}
@@ -99,8 +99,8 @@ func (w *standbyWrite) Applied() {
 	w.t.latches.Release(&w.guard)
 }
 
-// Answer implements pipeline.Sender.
-func (w *standbyWrite) Answer(pipeline.Outcome) { w.answer(nil) }
+// Respond implements pipeline.Sender.
+func (w *standbyWrite) Respond(pipeline.Outcome) { w.respond(nil) }
 
 // evaluate turns the source's events into effects, under the latch of the whole shard.
 func (w *standbyWrite) evaluate(ctx context.Context) error {
@@ -111,7 +111,7 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if g.Stamp.AuthVersion != w.req.Auth {
+	if g.Reading.AuthVersion != w.req.Auth {
 		return ownership.ErrOldAuth
 	}
 	if err := w.fits(); err != nil {

@@ -271,12 +271,12 @@ func (s *story) step(call *kvdpb.LeaseCall) string {
 	n := s.node()
 	go func() {
 		answer, err := n.replica.Lease(ctx, call)
-		r.done <- describeLeaseAnswer(answer, err)
+		r.done <- describeLeaseResponse(answer, err)
 	}()
 	return ""
 }
 
-func describeLeaseAnswer(answer *kvdpb.LeaseAnswer, err error) string {
+func describeLeaseResponse(answer *kvdpb.LeaseAnswer, err error) string {
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 		return "no such lease\n"
 	}

@@ -36,7 +36,7 @@ func init() {
 			}
 			s.seq.set(func() { s.seq.mu.probes = 0 })
 			if !s.d.HasArg("name") {
-				ctx, cancel := context.WithTimeout(context.Background(), patience)
+				ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 				defer cancel()
 				return run(ctx)
 			}
@@ -82,7 +82,7 @@ func init() {
 		storyCommands[name] = step(f)
 	}
 	storyCommands["compact"] = func(s *story) string {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		var rev int64
 		s.d.ScanArgs(s.t, "rev", &rev)

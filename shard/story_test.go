@@ -251,7 +251,7 @@ var storyCommands = map[string]func(*story) string{
 		if r.result == "" {
 			select {
 			case r.result = <-r.done:
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				return "no answer"
 			}
 		}
@@ -308,9 +308,9 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 			c.Standby = func() bool {
 				s.seq.mu.Lock()
 				defer s.seq.mu.Unlock()
-				return ownership.Stamp{AuthVersion: s.seq.mu.auth}.Standby()
+				return ownership.Reading{AuthVersion: s.seq.mu.auth}.Standby()
 			}
-			c.waits = waits{propose: patience, freeze: patience, quiet: patience, held: patience, latch: patience}
+			c.waits = waits{propose: waitTimeout, freeze: waitTimeout, quiet: waitTimeout, held: waitTimeout, latch: waitTimeout}
 			if s.d.HasArg("expiry") {
 				c.waits.latch = txn.LatchTimeout
 			}

@@ -41,7 +41,7 @@ func init() {
 		},
 		"confirm-txn": func(s *story, m *kvdpb.PartRequest) {
 			g, _ := s.seq.current()
-			m.Step = &kvdpb.PartRequest_Confirm{Confirm: &kvdpb.PartConfirm{Revision: g.First, SeqEpoch: g.Stamp.SeqEpoch, Reading: int64(g.Stamp.Reading)}}
+			m.Step = &kvdpb.PartRequest_Confirm{Confirm: &kvdpb.PartConfirm{Revision: g.First, SeqEpoch: g.Reading.SeqEpoch, Reading: int64(g.Reading.Reading)}}
 		},
 		"release-txn": func(_ *story, m *kvdpb.PartRequest) {
 			m.Step = &kvdpb.PartRequest_Release{Release: &kvdpb.PartRelease{}}

@@ -94,7 +94,7 @@ func (t *tenure) takeOver(old *tenure) {
 			// before.
 			t.log.DPanic("writes in flight could not be taken over", zap.Error(err))
 			for _, w := range f.Writes {
-				w.Sender.(sender).answer(t.Ambiguous(err))
+				w.Sender.(sender).respond(t.Ambiguous(err))
 			}
 			continue
 		}
@@ -132,7 +132,7 @@ func (t *tenure) failInFlight(err error) {
 	for _, f := range t.pipeline.Take(err) {
 		for _, w := range f.Writes {
 			t.pipeline.Discharge(w.Size)
-			w.Sender.(sender).answer(err)
+			w.Sender.(sender).respond(err)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (t *tenure) pollWaitOut(ctx context.Context, wait *ownership.WaitOut) bool 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	defer context.AfterFunc(t.ctx, stop)()
-	var began ownership.Stamp
+	var began ownership.Reading
 	for !wait.Ready() && ctx.Err() == nil && !t.Over() {
 		attempt, cancel := context.WithTimeout(ctx, t.cfg.scaled(probeTimeout))
 		stamp, err := t.cfg.Sequencer.Probe(attempt)
@@ -154,7 +154,7 @@ func (t *tenure) pollWaitOut(ctx context.Context, wait *ownership.WaitOut) bool 
 		case errors.As(err, &notServing):
 			wait.NotYetServing(notServing.SeqEpoch)
 		case err != nil:
-		case wait.Answer(stamp):
+		case wait.Observe(stamp):
 			continue
 		default:
 			if began.SeqEpoch != stamp.SeqEpoch {

@@ -70,10 +70,10 @@ func (t *writeTrace) end(w *holder) {
 	}
 	evaluating, queued, applying := at(&t.evaluating), at(&t.queued), at(&t.applying)
 	shard := attribute.Int64("kvd.shard", int64(w.first.cfg.Shard))
-	tracing.Past(w.req.Ctx, "shard.latch", t.began, or(evaluating, now), shard)
-	tracing.Past(w.req.Ctx, "shard.evaluate", evaluating, or(queued, now), shard)
-	tracing.Past(w.req.Ctx, "shard.propose", queued, or(applying, now), shard)
-	tracing.Past(w.req.Ctx, "shard.apply", applying, now, shard)
+	tracing.RecordPastSpan(w.req.Ctx, "shard.latch", t.began, or(evaluating, now), shard)
+	tracing.RecordPastSpan(w.req.Ctx, "shard.evaluate", evaluating, or(queued, now), shard)
+	tracing.RecordPastSpan(w.req.Ctx, "shard.propose", queued, or(applying, now), shard)
+	tracing.RecordPastSpan(w.req.Ctx, "shard.apply", applying, now, shard)
 }
 
 const (

@@ -52,7 +52,7 @@ func (t txnTenure) NewReader() txn.Reader          { return &txnReader{latchedRe
 func (t txnTenure) HasQuorum() bool                { return t.cfg.Txns.HasQuorum(t.cfg.Shard) }
 func (t txnTenure) SampleWrite(span keyspace.Span) { t.traffic.sampleWrite([]keyspace.Span{span}) }
 
-func (t txnTenure) EnsureReadLease(ctx context.Context, s ownership.Stamp, done func(error)) {
+func (t txnTenure) EnsureReadLease(ctx context.Context, s ownership.Reading, done func(error)) {
 	t.readLease.ensure(ctx, s, done)
 }
 
@@ -74,7 +74,7 @@ func (t *tenure) doPart(req *Request) {
 		req.Done(&Reply{Part: m, Revision: m.Revision, Applied: t.appliedIndex(), Generation: t.view().Generation()}, nil)
 	}}
 	if t.frozen.Load() {
-		t.parts.AnswerFrozen(step, ErrSpanMoving)
+		t.parts.RespondFrozen(step, ErrSpanMoving)
 	} else {
 		t.parts.Do(step)
 	}

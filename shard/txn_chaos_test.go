@@ -34,7 +34,7 @@ type groupOp struct {
 // Three coordinators, plain writes and reads compete for a few keys. Meanwhile messages are lost or
 // late, and shards lose their owners and uncommitted entries.
 func TestGroupsAreAtomicAndLinearizableUnderRandomFaults(t *testing.T) {
-	seed := testseed.New(t)
+	seed := testseed.NewSeed(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startShards(t, 3, "3", "6")
 		c.setIntercept(unreliableNetwork(rand.New(rand.NewPCG(seed, 0))))
@@ -116,7 +116,7 @@ func (c *shardSet) randomOp(rng *rand.Rand, value string) groupOp {
 	if rng.IntN(4) > 0 {
 		op.value = value
 	}
-	req := withTimeout(c.t, patience, &Request{Txn: &pb.TxnRequest{}})
+	req := withTimeout(c.t, waitTimeout, &Request{Txn: &pb.TxnRequest{}})
 	for _, key := range op.keys {
 		req.Txn.Success = append(req.Txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: getReq(key).Range}})
 		if op.value != "" {
@@ -129,7 +129,8 @@ func (c *shardSet) randomOp(rng *rand.Rand, value string) groupOp {
 	} else {
 		a = <-c.members[rng.IntN(len(c.members))].submit(req)
 	}
-	if op.err = a.err; a.err != nil {
+	op.err = a.err
+	if a.err != nil {
 		return op
 	}
 	op.revision = a.reply.Revision

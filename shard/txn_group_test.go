@@ -104,7 +104,7 @@ func (c *shardSet) callAll(requests []*Request) (answers []<-chan answer) {
 
 // awaitSettled lets all timeouts pass, and checks that no part and no record is left.
 func (c *shardSet) awaitSettled() {
-	<-time.After(patience)
+	<-time.After(waitTimeout)
 	for _, r := range c.replicas {
 		var x shardstate.TxnTable
 		require.NoError(c.t, x.Load(r.Store()))

@@ -13,7 +13,7 @@ import (
 // Replicas that share Workers also share a sequencer and propose their writes together.
 type Workers struct {
 	// lookups runs the requests that read only single keys, so that they do not queue behind scans.
-	tasks, lookups *workers.Pool
+	tasks, lookups *workers.WorkerPool
 	committer      pipeline.GroupCommitter
 }
 
@@ -27,7 +27,7 @@ func NewWorkers(limit int) *Workers {
 	if limit <= 0 {
 		limit = workersPerCore * runtime.GOMAXPROCS(0)
 	}
-	return &Workers{tasks: workers.NewPool(limit), lookups: workers.NewPool(limit)}
+	return &Workers{tasks: workers.NewWorkerPool(limit), lookups: workers.NewWorkerPool(limit)}
 }
 
 // Go queues the task to run on a worker goroutine.

@@ -244,7 +244,7 @@ func (c *writeChain) send() {
 		}
 		c.letGo()
 		c.out.Txn.Revision = g.First + 1
-		c.Answer(pipeline.Outcome{Index: t.appliedIndex()})
+		c.Respond(pipeline.Outcome{Index: t.appliedIndex()})
 	})
 }
 
@@ -274,23 +274,23 @@ func (c *writeChain) Applied() {
 	c.release()
 }
 
-// Answer implements pipeline.Sender.
-func (c *writeChain) Answer(o pipeline.Outcome) {
+// Respond implements pipeline.Sender.
+func (c *writeChain) Respond(o pipeline.Outcome) {
 	for _, l := range c.links {
 		switch {
 		case l.err == errRestart:
-			if l.firstAnswer() {
+			if l.firstResponse() {
 				l.first.cfg.Workers.Go(l.restart)
 			}
 		case l.err != nil:
-			l.answer(l.err)
+			l.respond(l.err)
 		case len(l.result.Effects) == 0:
 			c.out.Assigned().ResolveResponse(l.result)
 			l.out.Txn.Revision = c.out.Txn.Revision - 1 + l.writes
 			l.succeed(o.Index)
 		default:
 			c.out.Assigned().ResolveResponse(l.result)
-			l.Answer(o)
+			l.Respond(o)
 		}
 	}
 }
@@ -298,19 +298,19 @@ func (c *writeChain) Answer(o pipeline.Outcome) {
 // Abandon implements pipeline.Sender.
 func (c *writeChain) Abandon(err error) {
 	c.letGo()
-	c.answer(err)
+	c.respond(err)
 }
 
-// Unsettled implements pipeline.Sender.
-func (c *writeChain) Unsettled() {
+// Undecided implements pipeline.Sender.
+func (c *writeChain) Undecided() {
 	for _, l := range c.links {
-		l.Unsettled()
+		l.Undecided()
 	}
 }
 
-func (c *writeChain) answer(err error) {
+func (c *writeChain) respond(err error) {
 	for _, l := range c.links {
-		l.answer(err)
+		l.respond(err)
 	}
 }
 

@@ -15,7 +15,7 @@ const cohortSlack = 1000
 // already passed the watcher's next revision, the watcher joins a catch-up group (cohort) instead.
 func (h *Hub) attach(w *watcher) {
 	if h.attachLive(w) {
-		if w.stream.asked.Load() {
+		if w.stream.progressPending.Load() {
 			w.stream.checkProgress()
 		}
 		return

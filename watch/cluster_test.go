@@ -56,8 +56,8 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, cfg Config, opts ...grpc.ServerOption) *cluster {
-	seed := testseed.New(t)
-	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testseed.Shared(seed), work: map[uint64]chan int{}}
+	seed := testseed.NewSeed(t)
+	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testseed.SharedRand(seed), work: map[uint64]chan int{}}
 	w := &world{t: t, shards: map[uint64]*simShard{}, rev: 1, sole: true}
 	c.mu.world = w
 	cfg.Stores, cfg.Resolver, cfg.Revisions = c, c, c
@@ -156,7 +156,7 @@ func (c *cluster) Resolve(ctx context.Context, rev int64, shards []uint64, answe
 func (c *cluster) Current(context.Context) (ownership.Grant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return ownership.Grant{First: c.mu.world.rev, Stamp: ownership.Stamp{CompactRevision: c.mu.world.compacted}}, nil
+	return ownership.Grant{First: c.mu.world.rev, Reading: ownership.Reading{CompactRevision: c.mu.world.compacted}}, nil
 }
 
 // TryCurrent implements Revisions.
@@ -359,7 +359,8 @@ func (cl *client) take(r *Response) {
 			(ev.PrevKv == nil || ev.PrevKv.ModRevision != old.ModRevision || string(ev.PrevKv.Value) != string(old.Value)) {
 			cl.err = fmt.Errorf("at %d the previous value of %s is %v, was %v", rev, key, ev.PrevKv, old)
 		}
-		if cl.known[key] = ev.Kv; ev.Type == mvccpb.Event_DELETE {
+		cl.known[key] = ev.Kv
+		if ev.Type == mvccpb.Event_DELETE {
 			delete(cl.known, key)
 		}
 	}

@@ -119,7 +119,8 @@ func (g *group) handOver(out *outcome) bool {
 	var ws []*watcher
 	g.eachLocked(func(w *watcher) { ws = append(ws, w) })
 	for _, w := range ws {
-		if g.takeLocked(w); w.next <= l.pos.Load() {
+		g.takeLocked(w)
+		if w.next <= l.pos.Load() {
 			// The watcher was still waiting for its start revision, and the live group is already
 			// past that revision. Joining the live group would skip events, so attach the watcher
 			// to a group afresh.
@@ -127,7 +128,7 @@ func (g *group) handOver(out *outcome) bool {
 			continue
 		}
 		l.joinLocked(w)
-		if w.stream.asked.Load() {
+		if w.stream.progressPending.Load() {
 			out.reached = append(out.reached, w.stream)
 		}
 	}

@@ -19,8 +19,8 @@ type reading struct {
 	compacted int64
 	// The field asked is true if these values came from the sequencer, and false if they are this
 	// member's local fallback. auth is the auth version that the sequencer reported.
-	asked bool
-	auth  uint64
+	confirmed bool
+	auth      uint64
 }
 
 // recordGrant updates the hub's highest known revision and compaction revision from a sequencer
@@ -28,8 +28,8 @@ type reading struct {
 // compacted values, even though replicas and buffered events may still hold them.
 func (h *Hub) recordGrant(g ownership.Grant) reading {
 	h.saw(g.First)
-	atomicmax.Raise(&h.compacted, g.Stamp.CompactRevision)
-	return reading{revision: g.First, compacted: g.Stamp.CompactRevision, asked: true, auth: g.Stamp.AuthVersion}
+	atomicmax.Raise(&h.compacted, g.Reading.CompactRevision)
+	return reading{revision: g.First, compacted: g.Reading.CompactRevision, confirmed: true, auth: g.Reading.AuthVersion}
 }
 
 // sequencerFailure records when a request to the sequencer last failed. For a short time afterward,
@@ -47,11 +47,11 @@ func (h *Hub) now(ctx context.Context) (reading, error) {
 	if g, ok := h.cfg.Revisions.TryCurrent(); ok {
 		return h.recordGrant(g), nil
 	}
-	return h.ask(ctx)
+	return h.querySequencer(ctx)
 }
 
-// ask implements now for a sequencer on another member.
-func (h *Hub) ask(ctx context.Context) (reading, error) {
+// querySequencer implements now for a sequencer on another member.
+func (h *Hub) querySequencer(ctx context.Context) (reading, error) {
 	h.current.Lock()
 	recent := time.Since(h.current.failed) < currentTimeout
 	h.current.Unlock()
@@ -88,14 +88,14 @@ func (s *Stream) Batch(handle func() error) error {
 
 // now returns the sequencer's response for the request that the stream is handling.
 func (s *Stream) now(ctx context.Context) (reading, error) {
-	if s.shared.asked {
+	if s.shared.confirmed {
 		return s.shared, ctx.Err()
 	}
 	// A local sequencer needs no round trip, so its responses are not shared.
 	if g, ok := s.hub.cfg.Revisions.TryCurrent(); ok {
 		return s.hub.recordGrant(g), nil
 	}
-	now, err := s.hub.ask(ctx)
+	now, err := s.hub.querySequencer(ctx)
 	if s.batching {
 		s.shared = now
 	}

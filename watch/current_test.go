@@ -20,7 +20,7 @@ func (*remoteSequencer) TryCurrent() (ownership.Grant, bool) { return ownership.
 
 func (r *remoteSequencer) Current(context.Context) (ownership.Grant, error) {
 	r.requests++
-	return ownership.Grant{First: r.requests, Stamp: ownership.Stamp{AuthVersion: r.auth}}, nil
+	return ownership.Grant{First: r.requests, Reading: ownership.Reading{AuthVersion: r.auth}}, nil
 }
 
 func TestBatchSharesSequencerResponseOnlyWhileItIsRecent(t *testing.T) {

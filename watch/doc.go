@@ -59,7 +59,7 @@
 // # How the guarantees are checked
 //
 // Every build stops the member before it would deliver a revision twice, out of order or after its
-// progress notification (Hub.broken). Assertions check the invariants of segments, the topology and
+// progress notification (Hub.fail). Assertions check the invariants of segments, the topology and
 // groups, and the index of an owner's response (invariants.go). A missing event cannot be detected
 // locally. TestHubMatchesReferenceModel and the simulator's history check cover that, as do the
 // test scripts slow (a full queue), split_answer (a response for another span) and moved in

@@ -148,9 +148,9 @@ func (f *feeds) isReplica(s *segment) bool {
 }
 
 // holds reports whether the descriptor assigns a usable replica of the shard to this member: one
-// that is not being removed and has not diverged (Config.Fenced).
+// that is not being removed and has not diverged (Config.Quarantined).
 func (h *Hub) holds(d *kvdpb.Descriptor) bool {
-	return !h.cfg.Fenced(d.Shard) && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == h.cfg.MemberID && !r.Leaving })
+	return !h.cfg.Quarantined(d.Shard) && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == h.cfg.MemberID && !r.Leaving })
 }
 
 // follow streams a segment's events from the given member, and adds them to the segment, until the
@@ -205,7 +205,7 @@ func (f *feeds) take(ctx context.Context, s *segment, frame *kvdpb.FollowFrame, 
 		// The new sender may have applied fewer Raft entries than the previous sender, or have a
 		// different generation of the shard's descriptor.
 		src.mu.generation, src.mu.applied, src.mu.span = frame.Generation, frame.Applied, s.span
-		src.mu.answers = nil
+		src.mu.responses = nil
 		s.wake() // groups that were waiting for a discarded response must query the owner again
 	}
 	if frame.Generation != src.mu.generation {
@@ -242,7 +242,8 @@ func (f *feeds) read(ctx context.Context, s *segment, q historyQuery) ([]*entry,
 		if err == nil || errors.Is(err, mvcc.ErrCompacted) || ctx.Err() != nil {
 			return entries, next, err
 		}
-		if last = err; errors.Is(err, errOwnerMoved) {
+		last = err
+		if errors.Is(err, errOwnerMoved) {
 			attempt = -1 // start again with the new owner
 		}
 	}

@@ -286,7 +286,7 @@ func (f *feedServer) resolveOnce(ctx context.Context, s *segment, rev int64) {
 	f.hub.cfg.Resolver.Resolve(ctx, rev, []uint64{s.source.shard}, func(res shard.Resolved) {
 		if res.Revision > 0 {
 			f.hub.saw(res.Revision)
-			s.source.answer(res)
+			s.source.onResponse(res)
 		}
 	})
 }

@@ -104,7 +104,7 @@ func TestRevisionsWithoutFeedDelayWatchOnlyOnce(t *testing.T) {
 		w.elapse(maxFeedWait)
 		w.expect(w.rev-2, true)
 		for _, round := range slices.Clone(w.open) {
-			round.answer(w.resolved(2))
+			round.respond(w.resolved(2))
 			w.endRound(round)
 		}
 		w.dispatch()

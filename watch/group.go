@@ -34,7 +34,7 @@ import (
 //  3. A watcher that cannot accept an event leaves the group before the position moves past that
 //     event.
 //
-// Every build checks invariant 1 (Hub.broken), and assertions check the bounds of invariant 2.
+// Every build checks invariant 1 (Hub.fail), and assertions check the bounds of invariant 2.
 // TestHubMatchesReferenceModel and the test script testdata/slow check that no event is missing
 // (invariants 2 and 3).
 //
@@ -156,7 +156,7 @@ func (g *group) emptyLocked() bool { return g.mu.active.size == 0 && len(g.mu.fu
 // last revision that the group has delivered.
 func (g *group) joinLocked(w *watcher) {
 	if w.next <= g.pos.Load() {
-		g.hub.broken(fmt.Errorf("watch %d at revision %d joins a group at %d", w.id, w.next, g.pos.Load()))
+		g.hub.fail(fmt.Errorf("watch %d at revision %d joins a group at %d", w.id, w.next, g.pos.Load()))
 	}
 	w.group.Store(g)
 	if w.canceled.Load() {
@@ -236,7 +236,7 @@ func (g *group) nearestLocked() int64 {
 // that were waiting for that revision to send a progress notification.
 func (g *group) advanceLocked(rev int64) (reached []*Stream) {
 	if rev < g.pos.Load() {
-		g.hub.broken(fmt.Errorf("watch group over %v would go back from revision %d to %d", g.span, g.pos.Load(), rev))
+		g.hub.fail(fmt.Errorf("watch group over %v would go back from revision %d to %d", g.span, g.pos.Load(), rev))
 	}
 	if invariants.Enabled {
 		invariants.Assert(rev < g.nearestLocked(), "watch: position %d skips the start of a watch at %d", rev, g.nearestLocked())

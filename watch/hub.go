@@ -166,9 +166,9 @@ func (h *Hub) newSource(id uint64, local bool) *source {
 
 func (h *Hub) saw(rev int64) { atomicmax.Raise(&h.seen, rev) }
 
-// broken panics because an event or response violates the watch guarantees. Continuing would
+// fail panics because an event or response violates the watch guarantees. Continuing would
 // deliver events out of order.
-func (h *Hub) broken(err error, fields ...zap.Field) {
+func (h *Hub) fail(err error, fields ...zap.Field) {
 	h.log.Panic("watch invariant is broken", append(fields, zap.Error(err))...)
 }
 
@@ -233,7 +233,7 @@ func (h *Hub) Applied(id uint64, applied uint64, events []shard.Event) {
 			}
 			entries := entriesOf(events, seg.span)
 			if err := seg.append(entries, limit); err != nil {
-				h.broken(err, zap.Uint64("shard", id), zap.Uint64("applied", applied))
+				h.fail(err, zap.Uint64("shard", id), zap.Uint64("applied", applied))
 			}
 			taken += len(entries)
 			// The replica has reported all events up to revision src.mu.last. Raise the segment's

@@ -267,7 +267,7 @@ func TestWriteBelowResolvedRevisionPanics(t *testing.T) {
 	w.openReplica(1, 0)
 	require.NoError(t, w.stream("x").s.Create(context.Background(), createRequest(1, "a", "", 0)))
 	w.dispatch()
-	w.hub.local(1).answer(shard.Resolved{Shard: 1, Generation: 1, Span: keyspace.All(), Revision: 9})
+	w.hub.local(1).onResponse(shard.Resolved{Shard: 1, Generation: 1, Span: keyspace.All(), Revision: 9})
 	v := "v"
 	w.write(5, map[string]*string{"a": &v})
 	require.Panics(t, func() { w.apply(1, 1) })

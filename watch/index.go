@@ -98,7 +98,8 @@ func (x *index) remove(w *watcher) bool {
 	set.watchers[w.slot] = set.watchers[last]
 	set.watchers[w.slot].slot = w.slot
 	set.watchers[last] = nil
-	if set.watchers = set.watchers[:last]; last > 0 {
+	set.watchers = set.watchers[:last]
+	if last > 0 {
 		return true
 	}
 	delete(n.at, w.stream)
@@ -106,7 +107,8 @@ func (x *index) remove(w *watcher) bool {
 	n.sets[set.pos] = n.sets[end]
 	n.sets[set.pos].pos = set.pos
 	n.sets[end] = nil
-	if n.sets = n.sets[:end]; end > 0 {
+	n.sets = n.sets[:end]
+	if end > 0 {
 		return true
 	}
 	if n.span.IsKey() {

@@ -29,7 +29,7 @@ func (s *Stream) Progress(ctx context.Context) error {
 		return ErrStreamClosed
 	}
 	s.mu.progress, s.mu.raised = max(s.mu.progress, now.revision), 0
-	s.asked.Store(true)
+	s.progressPending.Store(true)
 	s.mu.Unlock()
 	s.checkProgress()
 	return nil
@@ -53,7 +53,7 @@ func (s *Stream) tick(ctx context.Context) {
 			}
 			if w.quiet {
 				w.told = now.revision
-				s.asked.Store(true)
+				s.progressPending.Store(true)
 			}
 			w.quiet = true
 		}
@@ -78,7 +78,7 @@ func (s *Stream) wantsTick() bool {
 // group to call it again when the group reaches that revision. It is also called when a watch
 // finishes catching up. The caller must not hold a group's lock.
 func (s *Stream) checkProgress() {
-	for again := true; again && s.asked.Load(); {
+	for again := true; again && s.progressPending.Load(); {
 		again = false
 		for g, rev := range s.report() {
 			if !g.await(rev, s) {
@@ -94,7 +94,7 @@ func (s *Stream) report() map[*group]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
-		s.asked.Store(false)
+		s.progressPending.Store(false)
 		return nil
 	}
 	waits := map[*group]int64{}
@@ -136,7 +136,7 @@ func (s *Stream) report() map[*group]int64 {
 	if s.mu.progress > 0 && ready && lowest >= s.mu.progress {
 		s.broadcastLocked(lowest, waits)
 	}
-	s.asked.Store(asked || s.mu.progress > 0)
+	s.progressPending.Store(asked || s.mu.progress > 0)
 	return waits
 }
 

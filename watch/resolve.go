@@ -46,8 +46,8 @@ type resolver struct {
 // want is a pending request to advance one segment's resolved revision to rev.
 type want struct {
 	rev int64
-	// asked is the batch of queries that is currently asking the segment's owner, or nil.
-	asked *round
+	// queriedIn is the batch of queries that is currently asking the segment's owner, or nil.
+	queriedIn *round
 	// again is the earliest time of the next query to the owner. delay is the most recent backoff
 	// delay.
 	again time.Time
@@ -137,7 +137,7 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 		case s.isFrozen(), s.readable() >= w.rev:
 			delete(r.mu.wanted, s)
 			continue
-		case w.asked != nil:
+		case w.queriedIn != nil:
 			continue
 		case s.source.shard == 0, s.source.awaits(s, w.rev):
 			// Drop the request, because querying the shard's owner would not help now. There are
@@ -149,7 +149,7 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 		case now.Before(w.again):
 			continue
 		}
-		w.asked = rd
+		w.queriedIn = rd
 		rd.segments = append(rd.segments, s)
 		rev = max(rev, w.rev)
 		id := s.source.shard
@@ -195,7 +195,7 @@ func (r *resolver) run(rd *round) {
 		r.hub.stats.rounds.Add(1)
 		ctx, cancel := context.WithTimeout(r.hub.ctx, timeutil.ScaleTimeout(roundTimeout, r.hub.cfg.Election))
 		began := time.Now()
-		r.hub.cfg.Resolver.Resolve(ctx, rev, shards, func(res shard.Resolved) { r.answer(rd, res) })
+		r.hub.cfg.Resolver.Resolve(ctx, rev, shards, func(res shard.Resolved) { r.onResponse(rd, res) })
 		cancel()
 		if !r.hub.cfg.manual {
 			r.roundTime.Store((3*r.roundTime.Load() + int64(min(time.Since(began), maxFeedWait))) / 4)
@@ -204,35 +204,35 @@ func (r *resolver) run(rd *round) {
 	r.finish(rd)
 }
 
-// answer processes an owner's response, which has revision 0 if the query failed.
-func (r *resolver) answer(rd *round, res shard.Resolved) {
+// onResponse processes an owner's response, which has revision 0 if the query failed.
+func (r *resolver) onResponse(rd *round, res shard.Resolved) {
 	r.hub.saw(res.Revision)
 	segments := rd.byShard[res.Shard]
 	if res.Revision > 0 {
 		for _, s := range segments {
-			s.source.answer(res)
+			s.source.onResponse(res)
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	again := false
 	for _, s := range segments {
-		again = r.answeredLocked(rd, s) || again
+		again = r.respondedLocked(rd, s) || again
 	}
 	if again {
 		r.nextLocked()
 	}
 }
 
-// answeredLocked records that the query for segment s in the batch rd has ended. It reports whether
+// respondedLocked records that the query for segment s in the batch rd has ended. It reports whether
 // the shard's owner must be queried again, because the segment's resolved revision is still too
 // low.
-func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
+func (r *resolver) respondedLocked(rd *round, s *segment) (again bool) {
 	w := r.mu.wanted[s]
-	if w == nil || w.asked != rd {
+	if w == nil || w.queriedIn != rd {
 		return false
 	}
-	w.asked = nil
+	w.queriedIn = nil
 	reaches := func(rev int64) bool { return s.readable() >= rev || s.source.awaits(s, rev) }
 	switch {
 	case reaches(w.rev):
@@ -256,7 +256,7 @@ func (r *resolver) finish(rd *round) {
 	defer r.mu.Unlock()
 	rd.stop()
 	for _, s := range rd.segments {
-		r.answeredLocked(rd, s)
+		r.respondedLocked(rd, s)
 	}
 	if r.mu.current == rd {
 		r.mu.current = nil
@@ -274,7 +274,7 @@ func (r *resolver) nextLocked() {
 	now, next := time.Now(), time.Time{}
 	for _, w := range r.mu.wanted {
 		switch {
-		case w.asked != nil:
+		case w.queriedIn != nil:
 		case !now.Before(w.again):
 			r.startLocked()
 			return

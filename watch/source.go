@@ -29,9 +29,9 @@ type source struct {
 		applied uint64
 		// last is the largest revision known to be applied.
 		last int64
-		// answers queues the resolved revisions that the shard's owner has reported, until this
+		// responses queues the resolved revisions that the shard's owner has reported, until this
 		// source has applied the Raft index in each report.
-		answers []shard.Resolved
+		responses []shard.Resolved
 		// followers holds the tasks that stream this source's events to other members. The tasks
 		// are woken whenever the applied Raft index advances, even without events. The receiving
 		// members need that index, because they use an owner's resolved revision only after its
@@ -40,15 +40,15 @@ type source struct {
 	}
 }
 
-// maxAnswers limits how many responses from a shard's owner a source queues until it has applied
+// maxResponses limits how many responses from a shard's owner a source queues until it has applied
 // their Raft index. When the queue is full, the oldest response is dropped.
-const maxAnswers = 4
+const maxResponses = 4
 
-// answer processes a resolved revision that the shard's owner has reported. The report advances the
+// onResponse processes a resolved revision that the shard's owner has reported. The report advances the
 // segments within the span that it names. It is ignored unless the owner and this source have the
 // same descriptor generation. If this source has not applied the report's Raft index yet, the
 // report is queued until then, and answer returns true.
-func (s *source) answer(r shard.Resolved) (waiting bool) {
+func (s *source) onResponse(r shard.Resolved) (waiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.Applied <= s.mu.applied {
@@ -58,10 +58,10 @@ func (s *source) answer(r shard.Resolved) (waiting bool) {
 	if r.Generation < s.mu.generation {
 		return false
 	}
-	if len(s.mu.answers) == maxAnswers {
-		s.mu.answers = append(s.mu.answers[:0], s.mu.answers[1:]...)
+	if len(s.mu.responses) == maxResponses {
+		s.mu.responses = append(s.mu.responses[:0], s.mu.responses[1:]...)
 	}
-	s.mu.answers = append(s.mu.answers, r)
+	s.mu.responses = append(s.mu.responses, r)
 	return true
 }
 
@@ -114,18 +114,18 @@ func (s *source) reachLocked(applied uint64) {
 			t.wake()
 		}
 	}
-	if len(s.mu.answers) == 0 {
+	if len(s.mu.responses) == 0 {
 		return
 	}
-	waiting := s.mu.answers[:0]
-	for _, r := range s.mu.answers {
+	waiting := s.mu.responses[:0]
+	for _, r := range s.mu.responses {
 		if r.Applied <= s.mu.applied {
 			s.creditLocked(r)
 		} else {
 			waiting = append(waiting, r)
 		}
 	}
-	s.mu.answers = waiting
+	s.mu.responses = waiting
 }
 
 // awaits reports whether this source has queued a response from the shard's owner that resolves seg
@@ -135,7 +135,7 @@ func (s *source) reachLocked(applied uint64) {
 func (s *source) awaits(seg *segment, rev int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, r := range s.mu.answers {
+	for _, r := range s.mu.responses {
 		if r.Revision >= rev && (r.Generation > s.mu.generation || r.Span.ContainsSpan(seg.span)) {
 			return true
 		}

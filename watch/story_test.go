@@ -131,7 +131,7 @@ func (st *story) run(t *testing.T, d *datadriven.TestData) string {
 	case "block", "unblock":
 		st.stream(name).blocked = d.Cmd == "block"
 	case "answer":
-		st.answer(t, d, id)
+		st.respond(t, d, id)
 	case "end":
 		require.NotEmpty(t, st.open, "no round is open")
 		st.endRound(st.open[0])
@@ -184,7 +184,7 @@ func (st *story) news() string {
 	return b.String()
 }
 
-func (st *story) answer(t *testing.T, d *datadriven.TestData, id uint64) {
+func (st *story) respond(t *testing.T, d *datadriven.TestData, id uint64) {
 	require.NotEmpty(t, st.open, "no round is open")
 	r := st.resolved(id)
 	d.MaybeScanArgs(t, "rev", &r.Revision)
@@ -193,7 +193,7 @@ func (st *story) answer(t *testing.T, d *datadriven.TestData, id uint64) {
 	if d.HasArg("span") {
 		r.Span = parseSpan(t, d)
 	}
-	st.open[0].answer(shard.Resolved(r))
+	st.open[0].respond(shard.Resolved(r))
 }
 
 func (st *story) state() string {

@@ -71,8 +71,8 @@ type Stream struct {
 	cost atomic.Int64
 	// paused is the task of a catch-up group that waits for the queue to shrink, or nil.
 	paused atomic.Pointer[task]
-	// asked is set while a progress notification is pending, for the stream or for one watcher.
-	asked atomic.Bool
+	// progressPending is set while a progress notification is pending, for the stream or for one watcher.
+	progressPending atomic.Bool
 	// response is the buffer that the sending goroutine reuses for every response.
 	response Response
 	// wakec wakes the goroutine that sends responses. drainedc wakes the goroutine that handles
@@ -131,7 +131,7 @@ func (s *Stream) create(ctx context.Context, req *pb.WatchCreateRequest, oldest 
 	if err != nil {
 		return err
 	}
-	if v := auth.Version(ctx); now.asked && v != now.auth && v != ownership.AuthExempt {
+	if v := auth.Version(ctx); now.confirmed && v != now.auth && v != ownership.AuthExempt {
 		// Either version may be the outdated one.
 		s.stopSharing()
 		return ownership.ErrOldAuth
@@ -367,7 +367,7 @@ func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refu
 			w.checkBatch(batch)
 		}
 		if batch.first <= w.last {
-			s.hub.broken(fmt.Errorf("watch %d over %v would go back from revision %d to %d", w.id, w.span, w.last, batch.first))
+			s.hub.fail(fmt.Errorf("watch %d over %v would go back from revision %d to %d", w.id, w.span, w.last, batch.first))
 		}
 		// Choose the revision for the response header. As in etcd, a response with live events
 		// reports the revision of its last event. A response with past events reports the revision

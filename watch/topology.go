@@ -260,7 +260,7 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 func (h *Hub) localClaimsLocked() []claim {
 	out := make([]claim, 0, len(h.mu.locals))
 	for id, src := range h.mu.locals {
-		if h.cfg.Fenced(id) {
+		if h.cfg.Quarantined(id) {
 			continue
 		}
 		if span := src.mu.span.Intersect(keyspace.Users()); !span.Empty() {

@@ -122,7 +122,8 @@ func (l *revisionTracker) noteLocked(rev int64, complete bool) {
 	}
 	// A feed that replays old revisions must not displace newer ones.
 	if slot := &l.mu.slots[rev%trackedRevisions]; *slot < rev && -*slot <= rev {
-		if *slot = -rev; complete {
+		*slot = -rev
+		if complete {
 			*slot = rev
 		}
 	}

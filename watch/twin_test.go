@@ -298,12 +298,12 @@ func (tw *twin) create(name string, x *twinWatch, start int64) {
 	if x.mask&noDelete != 0 {
 		req.Filters = append(req.Filters, pb.WatchCreateRequest_NODELETE)
 	}
-	tw.makeRoom(name)
+	tw.makeSpace(name)
 	require.NoError(tw.t, tw.w.stream(name).s.Create(context.Background(), req))
 }
 
-// makeRoom drains a client's queue if backpressure would block its next request.
-func (tw *twin) makeRoom(name string) {
+// makeSpace drains a client's queue if backpressure would block its next request.
+func (tw *twin) makeSpace(name string) {
 	st := tw.w.stream(name)
 	st.s.mu.Lock()
 	full := st.s.cost.Load() >= 2*st.s.limitLocked(true)
@@ -401,9 +401,9 @@ func (tw *twin) step() {
 	}
 }
 
-// answer responds to a pending batch of queries to shard owners. Each shard gets a current
+// respond responds to a pending batch of queries to shard owners. Each shard gets a current
 // response, a stale response or none. Every response is correct for the Raft index that it names.
-func (tw *twin) answer() {
+func (tw *twin) respond() {
 	if len(tw.w.open) == 0 {
 		return
 	}
@@ -418,7 +418,7 @@ func (tw *twin) answer() {
 		case 1:
 			for _, s := range tw.stale {
 				if s.Shard == id {
-					r.answer(s)
+					r.respond(s)
 				}
 			}
 		case 2:
@@ -428,10 +428,10 @@ func (tw *twin) answer() {
 				span.End = k
 			}
 			if !span.Empty() {
-				r.answer(tw.w.resolvedIn(id, span))
+				r.respond(tw.w.resolvedIn(id, span))
 			}
 		default:
-			r.answer(tw.w.resolved(id))
+			r.respond(tw.w.resolved(id))
 		}
 	}
 	if rapid.Bool().Draw(tw.t, "end") {
@@ -548,7 +548,7 @@ func TestHubMatchesReferenceModel(t *testing.T) {
 			"progress": func(t *rapid.T) {
 				tw.t = t
 				name := tw.anyStream()
-				tw.makeRoom(name)
+				tw.makeSpace(name)
 				require.NoError(t, tw.w.stream(name).s.Progress(context.Background()))
 			},
 			"block": func(t *rapid.T) {
@@ -560,8 +560,8 @@ func TestHubMatchesReferenceModel(t *testing.T) {
 				tw.t = t
 				tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 			},
-			"answer":  func(t *rapid.T) { tw.t = t; tw.answer() },
-			"answer2": func(t *rapid.T) { tw.t = t; tw.answer() },
+			"answer":  func(t *rapid.T) { tw.t = t; tw.respond() },
+			"answer2": func(t *rapid.T) { tw.t = t; tw.respond() },
 			"remember": func(t *rapid.T) {
 				tw.t = t
 				if id := tw.anyShard(); !tw.w.shards[id].dead {
@@ -597,7 +597,7 @@ func (tw *twin) heal() {
 	}
 	tw.w.hub.wakeGroups()
 	for range 100 {
-		tw.answerRounds()
+		tw.respondToRounds()
 		// Timers are disabled, so trigger the retries manually.
 		tw.w.hub.wakeGroups()
 	}
@@ -612,7 +612,7 @@ func (tw *twin) heal() {
 	}
 	for range 20 {
 		tw.step()
-		tw.answerRounds()
+		tw.respondToRounds()
 	}
 	for _, x := range tw.watches {
 		future := false
@@ -625,16 +625,16 @@ func (tw *twin) heal() {
 	}
 }
 
-// answerRounds ends the hub's waits for missing revisions, and answers all pending queries to shard
+// respondToRounds ends the hub's waits for missing revisions, and answers all pending queries to shard
 // owners, except for shards that were merged away.
-func (tw *twin) answerRounds() {
+func (tw *twin) respondToRounds() {
 	tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 	tw.step()
 	for len(tw.w.open) > 0 {
 		r := tw.w.open[0]
 		for _, id := range r.shards {
 			if !tw.w.shards[id].dead {
-				r.answer(tw.w.resolved(id))
+				r.respond(tw.w.resolved(id))
 			}
 		}
 		tw.w.endRound(r)

@@ -26,7 +26,7 @@ func TestWatchContinuesWhenFeedConnectsAfterOwnerResponded(t *testing.T) {
 	}
 	respond := func() {
 		require.Len(t, st.open, 1, "the owner must be queried")
-		st.open[0].answer(st.resolved(2))
+		st.open[0].respond(st.resolved(2))
 		st.endRound(st.open[0])
 		st.dispatch()
 	}

@@ -100,11 +100,11 @@ type simStream struct {
 // simRound is one pending call of Resolve: a batch of queries to shard owners, which the test
 // answers.
 type simRound struct {
-	rev    int64
-	shards []uint64
-	answer func(shard.Resolved)
-	end    chan struct{}
-	done   chan struct{}
+	rev     int64
+	shards  []uint64
+	respond func(shard.Resolved)
+	end     chan struct{}
+	done    chan struct{}
 }
 
 type emptyMap struct{}
@@ -126,8 +126,8 @@ func withTestDefaults(cfg Config) Config {
 	if cfg.Leaves == nil {
 		cfg.Leaves = never
 	}
-	if cfg.Fenced == nil {
-		cfg.Fenced = never
+	if cfg.Quarantined == nil {
+		cfg.Quarantined = never
 	}
 	if cfg.AwaitTurn == nil {
 		cfg.AwaitTurn = func(context.Context) (func(), error) { return func() {}, nil }
@@ -154,7 +154,7 @@ func (w *world) spawn(f func()) { w.spawned = append(w.spawned, f) }
 
 // Resolve implements Resolver. The test supplies the responses.
 func (w *world) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
-	r := &simRound{rev: rev, shards: append([]uint64(nil), shards...), answer: answer, end: make(chan struct{})}
+	r := &simRound{rev: rev, shards: append([]uint64(nil), shards...), respond: answer, end: make(chan struct{})}
 	sort.Slice(r.shards, func(i, j int) bool { return r.shards[i] < r.shards[j] })
 	w.rounds <- r
 	<-r.end
@@ -167,7 +167,7 @@ func (w *world) Current(context.Context) (ownership.Grant, error) {
 
 // TryCurrent implements Revisions.
 func (w *world) TryCurrent() (ownership.Grant, bool) {
-	return ownership.Grant{First: w.rev, Stamp: ownership.Stamp{CompactRevision: w.compacted}}, !w.down
+	return ownership.Grant{First: w.rev, Reading: ownership.Reading{CompactRevision: w.compacted}}, !w.down
 }
 
 // dispatch runs the hub's tasks and delivers its responses until the hub is idle. The queries to
@@ -182,7 +182,7 @@ func (w *world) dispatch() {
 		for w.prompt && len(w.open) > 0 {
 			r := w.open[0]
 			for _, id := range r.shards {
-				r.answer(w.resolved(id))
+				r.respond(w.resolved(id))
 			}
 			w.endRound(r)
 			progress = true
@@ -637,7 +637,7 @@ func (h *Hub) dump() string {
 		fmt.Fprintf(&b, "segment %v shard %d local %v: floor %d resolved %d have %d entries %d\n",
 			s.span, s.source.shard, s.source.local, v.floor, v.resolved, v.have, len(v.entries))
 		s.source.mu.Lock()
-		fmt.Fprintf(&b, "  generation %d, applied %d, queued responses %v\n", s.source.mu.generation, s.source.mu.applied, s.source.mu.answers)
+		fmt.Fprintf(&b, "  generation %d, applied %d, queued responses %v\n", s.source.mu.generation, s.source.mu.applied, s.source.mu.responses)
 		s.source.mu.Unlock()
 	}
 	h.resolve.mu.Lock()

@@ -123,7 +123,7 @@ func client(ctx context.Context) string {
 }
 
 // Remote is the address that a request comes from; see package remote.
-func Remote(ctx context.Context) string { return remote.Of(ctx) }
+func Remote(ctx context.Context) string { return remote.RemoteAddress(ctx) }
 
 func (s *Sampler) note(prefix []byte, client, user string, write bool, weight float64) {
 	column := 0

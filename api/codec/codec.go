@@ -202,14 +202,14 @@ func buffer(size int) (b *[]byte, done func(*[]byte) mem.Buffer) {
 		s := make([]byte, 0, size)
 		return &s, sliceBuffer
 	}
-	b = buffers.Pool.Get(size)
+	b = buffers.BufferPool.Get(size)
 	*b = (*b)[:0]
 	return b, pooledBuffer
 }
 
 func sliceBuffer(b *[]byte) mem.Buffer { return mem.SliceBuffer(*b) }
 
-func pooledBuffer(b *[]byte) mem.Buffer { return mem.NewBuffer(b, buffers.Pool) }
+func pooledBuffer(b *[]byte) mem.Buffer { return mem.NewBuffer(b, buffers.BufferPool) }
 
 // Unmarshal implements encoding.CodecV2.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -218,14 +218,15 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	switch m := v.(type) {
 	case *Request:
-		if m.Raw = own(data); m.Admit != nil && !m.Admit() {
+		m.Raw = own(data)
+		if m.Admit != nil && !m.Admit() {
 			return nil
 		}
 		return wire.Unmarshal(m.Raw, m.Message)
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.RangeResponse:
 		return wire.Unmarshal(own(data), v.(proto.Message))
 	case proto.Message:
-		b := data.MaterializeToBuffer(buffers.Pool)
+		b := data.MaterializeToBuffer(buffers.BufferPool)
 		defer b.Free()
 		return proto.Unmarshal(b.ReadOnlyData(), m)
 	}

@@ -39,8 +39,8 @@ func (j largeJSON) writeLargeRange(ctx context.Context, to http.ResponseWriter, 
 		return nil
 	}
 	r := m.(*pb.RangeResponse)
-	buffer := buffers.Pool.Get(flushBytes + 2*chunkBytes)
-	defer buffers.Pool.Put(buffer)
+	buffer := buffers.BufferPool.Get(flushBytes + 2*chunkBytes)
+	defer buffers.BufferPool.Put(buffer)
 	w := jsonWriter{to: to, text: append((*buffer)[:0], '{')}
 	if r.Header != nil {
 		w.name("header")

@@ -136,7 +136,7 @@ func (j *journal) rewrite(past [][]column) error {
 			all = append(all, j.pack(c, tier)...)
 		}
 	}
-	if err := durable.WriteFile(j.path, all); err != nil {
+	if err := durable.WriteAtomically(j.path, all); err != nil {
 		return err
 	}
 	var err error
@@ -187,7 +187,7 @@ func (j *journal) pack(c column, tier int) []byte {
 	return record.Bytes()
 }
 
-var errDamaged = errors.New("heat: a record is damaged")
+var errCorrupt = errors.New("heat: a record is damaged")
 
 func readRecord(from io.Reader) (step *kvdpb.HeatStep, size int64, err error) {
 	var head [8]byte
@@ -196,14 +196,14 @@ func readRecord(from io.Reader) (step *kvdpb.HeatStep, size int64, err error) {
 	}
 	length := binary.LittleEndian.Uint32(head[:])
 	if length > maxRecord {
-		return nil, 0, errDamaged
+		return nil, 0, errCorrupt
 	}
 	content := make([]byte, length)
 	if _, err := io.ReadFull(from, content); err != nil {
 		return nil, 0, err
 	}
 	if crc32.Checksum(content, castagnoli) != binary.LittleEndian.Uint32(head[4:]) {
-		return nil, 0, errDamaged
+		return nil, 0, errCorrupt
 	}
 	plain, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(content)), maxRecord))
 	if err != nil {

@@ -17,7 +17,7 @@ type counter struct {
 	failed uint64
 }
 
-func newCounter() *counter { return &counter{all: histogram.New(100*time.Microsecond, 20)} }
+func newCounter() *counter { return &counter{all: histogram.NewHistogram(100*time.Microsecond, 20)} }
 
 func (c *counter) sums() *kvdpb.Work {
 	s := c.all.Snapshot()

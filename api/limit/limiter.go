@@ -17,8 +17,8 @@ import (
 // Every is how often a member measures its clients' demand while any limit is in use.
 const Every = 250 * time.Millisecond
 
-// Patience is how long a request may be queued for a rate limit before it is rejected.
-const Patience = time.Second
+// QueueTimeout is how long a request may be queued for a rate limit before it is rejected.
+const QueueTimeout = time.Second
 
 // measures is the number of rates in a limit: requests, writes and bytes (see
 // kvdpb.LimitUse_Measure).

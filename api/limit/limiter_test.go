@@ -24,7 +24,7 @@ func one(limits ...*kvdpb.Limit) *Limiter {
 }
 
 func enter(ctx context.Context, l *Limiter, key string, amount Amount) error {
-	return l.admit(ctx, l.Payer(func() string { return "" }).Charge(nil, []byte(key), amount), 0, Patience)
+	return l.admit(ctx, l.Payer(func() string { return "" }).Charge(nil, []byte(key), amount), 0, QueueTimeout)
 }
 
 func TestWriteLimitQueuesWritesButNotReads(t *testing.T) {
@@ -66,10 +66,10 @@ func TestQueuedRequestTimesOut(t *testing.T) {
 		var exceeded *Exceeded
 		require.ErrorAs(t, err, &exceeded)
 		require.EqualError(t, err, "the limit a allows 1 writes per second from all clients, and that rate was exceeded")
-		require.Equal(t, Patience, time.Since(began))
+		require.Equal(t, QueueTimeout, time.Since(began))
 
 		ctx, cancel := context.WithCancel(t.Context())
-		time.AfterFunc(Patience/2, cancel)
+		time.AfterFunc(QueueTimeout/2, cancel)
 		require.ErrorIs(t, enter(ctx, l, "x", write), context.Canceled)
 		states := l.States()
 		require.EqualValues(t, 1, states[0].Uses[0].Refused, "who went away was not refused")
@@ -103,7 +103,7 @@ func TestResponseThatExceedsByteRateLimitDelaysLaterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Bytes: 1000})
 		bill := l.Payer(nil).Charge(nil, []byte("x"), read)
-		require.NoError(t, l.admit(t.Context(), bill, 0, Patience))
+		require.NoError(t, l.admit(t.Context(), bill, 0, QueueTimeout))
 		bill.Read(5250)
 		require.Error(t, enter(t.Context(), l, "x", read))
 		began := time.Now()
@@ -157,7 +157,8 @@ func cluster(t *testing.T, n int, limits ...*kvdpb.Limit) *members {
 				}
 				for rests := false; !rests && t.Context().Err() == nil; time.Sleep(Every) {
 					var needs []*kvdpb.LimitAmount
-					if needs, rests = l.Measure(time.Now()); !c.silent.Load() {
+					needs, rests = l.Measure(time.Now())
+					if !c.silent.Load() {
 						l.SetShares(c.share(uint64(id), needs))
 					}
 				}

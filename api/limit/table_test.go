@@ -61,7 +61,7 @@ func BenchmarkEnter(b *testing.B) {
 				if l.None() {
 					continue
 				}
-				if err := l.admit(ctx, l.Payer(nobody).Charge(nil, key, Amount{1, 1, 100}), 100, Patience); err != nil {
+				if err := l.admit(ctx, l.Payer(nobody).Charge(nil, key, Amount{1, 1, 100}), 100, QueueTimeout); err != nil {
 					b.Fatal(err)
 				}
 			}

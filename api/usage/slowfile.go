@@ -109,7 +109,7 @@ func (f *slowFile) write(now time.Time) error {
 	}
 	content, err := proto.Marshal(all)
 	if err == nil {
-		err = durable.WriteFile(f.path, content)
+		err = durable.WriteAtomically(f.path, content)
 	}
 	if err == nil {
 		f.newest = newest

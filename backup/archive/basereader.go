@@ -32,7 +32,7 @@ type baseReader struct {
 	etcd  *etcdfile.Reader
 }
 
-func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*baseReader, error) {
+func openBase(ctx context.Context, from Place, line Timeline, b Base, dir string) (*baseReader, error) {
 	r := &baseReader{file: baseFile{b, from, line.Prefix() + b.Name()}, dir: dir}
 	sections := &sectionReader{baseFile: r.file}
 	defer sections.close()
@@ -50,7 +50,7 @@ func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*
 		}
 		return r, nil
 	case string(head) != baseHeader:
-		return nil, sections.damaged(fmt.Sprintf("its header %q is corrupt, or needs a newer kvctl", head))
+		return nil, sections.corrupt(fmt.Sprintf("its header %q is corrupt, or needs a newer kvctl", head))
 	}
 	if r.index, err = sections.index(ctx); err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (r *baseReader) leases(ctx context.Context, fn func(etcdfile.Lease) error) 
 			var l etcdfile.Lease
 			var ok bool
 			if block, ok = takeNumbers(block, &l.ID, &l.TTL); !ok || l.ID == 0 || l.TTL < 0 {
-				return sections.damaged("a lease is malformed")
+				return sections.corrupt("a lease is malformed")
 			}
 			if err := fn(l); err != nil {
 				return err
@@ -128,7 +128,7 @@ func (r *baseReader) rows(ctx context.Context, prefix []byte, fn rowFunc) error 
 			rev, rest, ok := takeRow(block, &kv)
 			order := cmp.Or(bytes.Compare(kv.Key, lastKey), cmp.Compare(last.Main, rev.Main), cmp.Compare(last.Sub, rev.Sub))
 			if !ok || order <= 0 || rev.Main > r.index.Revision {
-				return sections.damaged("a row is malformed or out of order")
+				return sections.corrupt("a row is malformed or out of order")
 			}
 			block, last, lastKey = rest, rev, append(lastKey[:0], kv.Key...)
 			if err := selected(rev, &kv); err != nil {
@@ -169,7 +169,7 @@ func (r *baseReader) byRevision(ctx context.Context, list func(context.Context, 
 	if !r.inKeyOrder() {
 		return list(ctx, fn)
 	}
-	sorter := extsort.New(extsort.Options{Dir: r.dir, Space: scratch.Dir(r.dir)})
+	sorter := extsort.New(extsort.Options{Dir: r.dir, Space: scratch.ScratchDir(r.dir)})
 	defer func() { err = errors.Join(err, sorter.Close()) }()
 	var key, row []byte
 	if err := list(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
@@ -215,18 +215,18 @@ func (r *sectionReader) close() {
 	}
 }
 
-// damaged returns a FileError, unless the storage has failed, in which case the file may be intact.
-func (r *sectionReader) damaged(why string) error {
+// corrupt returns a FileError, unless the storage has failed, in which case the file may be intact.
+func (r *sectionReader) corrupt(why string) error {
 	if r.stored.err != nil {
 		return asFileError(r.Name(), fmt.Errorf("read %s: %w", r.path, r.stored.err))
 	}
-	return &FileError{r.Name(), fmt.Errorf("%s: %w: %s", r.path, ErrDamaged, why)}
+	return &FileError{r.Name(), fmt.Errorf("%s: %w: %s", r.path, ErrCorrupt, why)}
 }
 
 // open returns a byte range of the file. The previous range must have been read completely.
 func (r *sectionReader) open(ctx context.Context, offset, length int64) (io.Reader, error) {
 	if offset < 0 || length < 0 || length > r.Size-offset {
-		return nil, r.damaged("it is cut short, or its index is corrupt")
+		return nil, r.corrupt("it is cut short, or its index is corrupt")
 	}
 	if r.content == nil || offset != r.offset {
 		r.close()
@@ -241,7 +241,7 @@ func (r *sectionReader) open(ctx context.Context, offset, length int64) (io.Read
 			_, err = io.CopyN(io.Discard, &r.stored, offset)
 		}
 		if err != nil || r.stored.err != nil {
-			return nil, r.damaged("it is cut short")
+			return nil, r.corrupt("it is cut short")
 		}
 	}
 	r.offset = offset + length
@@ -255,7 +255,7 @@ func (r *sectionReader) readAll(ctx context.Context, offset, length int64) ([]by
 	}
 	b, err := io.ReadAll(content)
 	if err != nil || int64(len(b)) != length {
-		return nil, r.damaged("it is cut short")
+		return nil, r.corrupt("it is cut short")
 	}
 	return b, nil
 }
@@ -269,24 +269,24 @@ func (r *sectionReader) index(ctx context.Context) (*kvdpb.ArchiveIndex, error) 
 	offset, length := int64(binary.BigEndian.Uint64(footer)), int64(binary.BigEndian.Uint64(footer[8:]))
 	padded := r.Size - sha256.Size - offset
 	if length < 0 || length > min(padded, maxPlain) || padded-length > minBaseBytes {
-		return nil, r.damaged("it does not end with an index")
+		return nil, r.corrupt("it does not end with an index")
 	}
 	stored, err := r.readAll(ctx, offset, padded)
 	if err != nil {
 		return nil, err
 	}
 	if sum := sha256.Sum256(stored); !bytes.HasSuffix(footer, sum[:]) {
-		return nil, r.damaged("the SHA-256 of its index does not match")
+		return nil, r.corrupt("the SHA-256 of its index does not match")
 	}
 	index := &kvdpb.ArchiveIndex{}
 	err = r.blocks(ctx, bytes.NewReader(stored[:length]), func(block []byte) error {
 		if err := proto.Unmarshal(block, index); err != nil {
-			return r.damaged("its index cannot be read")
+			return r.corrupt("its index cannot be read")
 		}
 		return nil
 	})
 	if err == nil && (index.Revision != r.Revision || index.CompactRevision > r.Revision || index.Auth == nil) {
-		err = r.damaged(fmt.Sprintf("its index, of revision %d, does not match its name", index.Revision))
+		err = r.corrupt(fmt.Sprintf("its index, of revision %d, does not match its name", index.Revision))
 	}
 	return index, err
 }
@@ -302,7 +302,7 @@ func (r *sectionReader) section(ctx context.Context, s *kvdpb.ArchiveSection, fn
 		return err
 	}
 	if !bytes.Equal(sum.Sum(nil), s.Sha256) {
-		return r.damaged("the SHA-256 of a section does not match")
+		return r.corrupt("the SHA-256 of a section does not match")
 	}
 	return nil
 }
@@ -322,7 +322,7 @@ func (r *sectionReader) blocks(ctx context.Context, content io.Reader, fn func([
 			return nil
 		}
 		if err != nil {
-			return r.damaged(err.Error())
+			return r.corrupt(err.Error())
 		}
 		if err := fn(block); err != nil {
 			return err
@@ -337,5 +337,5 @@ func (r *sectionReader) undecryptable(err error) error {
 	if atIndex := r.offset == r.Size-sha256.Size; atIndex {
 		return fmt.Errorf("read %s: %w", r.path, err)
 	}
-	return r.damaged("a section cannot be decrypted")
+	return r.corrupt("a section cannot be decrypted")
 }

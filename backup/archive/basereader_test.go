@@ -20,7 +20,7 @@ import (
 )
 
 // compressedBase is like base, but uses the compressed format, with three shards and tiny sections.
-func (m *model) compressedBase(t *testing.T, s store.Store, line Line, compact, rev int64) []byte {
+func (m *model) compressedBase(t *testing.T, s store.Store, line Timeline, compact, rev int64) []byte {
 	t.Helper()
 	var rows []int
 	for i, c := range slices.Backward(m.changes) {
@@ -57,7 +57,7 @@ func modelOf(revisions int) *model {
 }
 
 func TestBothBaseFormatsRestoreToTheSameFile(t *testing.T) {
-	m, line, old, compressed := modelOf(60), Line{Cluster: cluster}, &storetest.Memory{}, &storetest.Memory{}
+	m, line, old, compressed := modelOf(60), Timeline{Cluster: cluster}, &storetest.Memory{}, &storetest.Memory{}
 	m.base(t, old, line, 1, 50)
 	m.compressedBase(t, compressed, line, 1, 50)
 	var files [][]byte
@@ -78,7 +78,7 @@ func TestBothBaseFormatsRestoreToTheSameFile(t *testing.T) {
 
 func TestCorruptOrTruncatedCompressedBaseIsReportedAndAvoided(t *testing.T) {
 	for _, sealed := range []bool{false, true} {
-		m, line, s := modelOf(12), Line{Cluster: cluster}, &storetest.Memory{}
+		m, line, s := modelOf(12), Timeline{Cluster: cluster}, &storetest.Memory{}
 		from := Place{Store: s}
 		if sealed {
 			m.to, from.Keys = newKeys(t)
@@ -96,7 +96,7 @@ func TestCorruptOrTruncatedCompressedBaseIsReportedAndAvoided(t *testing.T) {
 			for _, content := range [][]byte{intact[:at], flipped} {
 				require.NoError(t, s.Put(t.Context(), name, bytes.NewReader(content), -1))
 				_, err := Verify(t.Context(), from, only(t, s), dir)
-				require.ErrorIs(t, err, ErrDamaged, "byte %d of %d", at, len(content))
+				require.ErrorIs(t, err, ErrCorrupt, "byte %d of %d", at, len(content))
 			}
 		}
 		for at := 0; at < len(intact); at += 13 {
@@ -122,7 +122,7 @@ func TestRestoreFailsBeforeWritingAFileThatCannotFit(t *testing.T) {
 	size, err := w.Finish(2, &etcdfile.Contents{})
 	require.NoError(t, err)
 	s, file := &storetest.Memory{}, filepath.Join(t.TempDir(), "out.db")
-	require.NoError(t, s.Put(t.Context(), Line{}.Prefix()+Base{Revision: 2}.Name(), &out, size))
+	require.NoError(t, s.Put(t.Context(), Timeline{}.Prefix()+Base{Revision: 2}.Name(), &out, size))
 	_, err = Restore(t.Context(), Restoring{Wanted: Wanted{From: Place{Store: s}, Catalog: only(t, s), Revision: 2}, Output: file})
 	require.ErrorIs(t, err, scratch.ErrNoSpace)
 	require.NoFileExists(t, file)

@@ -86,7 +86,8 @@ func (w *BaseWriter) Row(shard uint64, rev etcdfile.Revision, kv *etcdfile.KeyVa
 		w.index.Sections = append(w.index.Sections, w.section)
 	}
 	size := int64(len(kv.Key) + len(kv.Value))
-	if w.section.Bytes += size; order > 0 && !rev.Tombstone {
+	w.section.Bytes += size
+	if order > 0 && !rev.Tombstone {
 		w.section.LiveBytes += size
 		w.section.Keys++
 	}

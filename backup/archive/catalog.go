@@ -14,7 +14,7 @@ import (
 
 // Catalog lists the files of one timeline.
 type Catalog struct {
-	Line Line
+	Timeline Timeline
 	// Logs are sorted by first revision. Among files with the same first revision, those that cover
 	// more revisions come first.
 	Logs []Log
@@ -34,19 +34,19 @@ func (e *GapError) Error() string {
 	return fmt.Sprintf("revisions %d to %d are missing in the backup", e.From, e.To)
 }
 
-// Lines returns one catalog for each timeline in the store, sorted by cluster and timeline number.
+// Timelines returns one catalog for each timeline in the store, sorted by cluster and timeline number.
 // It ignores files that are not part of a backup.
-func Lines(ctx context.Context, s store.Store) ([]*Catalog, error) { return list(ctx, s, "") }
+func Timelines(ctx context.Context, s store.Store) ([]*Catalog, error) { return list(ctx, s, "") }
 
-// LinesOf is like [Lines], but returns only the timelines of one cluster.
-func LinesOf(ctx context.Context, s store.Store, cluster uint64) ([]*Catalog, error) {
+// TimelinesOf is like [Timelines], but returns only the timelines of one cluster.
+func TimelinesOf(ctx context.Context, s store.Store, cluster uint64) ([]*Catalog, error) {
 	return list(ctx, s, fmt.Sprintf("%016x-", cluster))
 }
 
-// LinesNamed is like [Lines], but returns only the timeline with the given name. It returns at most
+// TimelinesNamed is like [Timelines], but returns only the timeline with the given name. It returns at most
 // one catalog.
-func LinesNamed(ctx context.Context, s store.Store, name string) ([]*Catalog, error) {
-	if line, ok := parseLine(name + "/"); !ok || line.String() != name {
+func TimelinesNamed(ctx context.Context, s store.Store, name string) ([]*Catalog, error) {
+	if line, ok := parseTimeline(name + "/"); !ok || line.String() != name {
 		return nil, nil
 	}
 	return list(ctx, s, name+"/")
@@ -64,8 +64,8 @@ func list(ctx context.Context, s store.Store, prefix string) ([]*Catalog, error)
 	return found.catalogs(), nil
 }
 
-// LinesIn is like [Lines], but for the given files, whose names are relative to the backup target.
-func LinesIn(files []store.File) []*Catalog {
+// TimelinesIn is like [Timelines], but for the given files, whose names are relative to the backup target.
+func TimelinesIn(files []store.File) []*Catalog {
 	found := listing{}
 	for _, f := range files {
 		found.add(f)
@@ -74,18 +74,18 @@ func LinesIn(files []store.File) []*Catalog {
 }
 
 // listing collects files by timeline.
-type listing map[Line]*Catalog
+type listing map[Timeline]*Catalog
 
 // add adds a file to the catalog of its timeline. It ignores files that are not part of a backup.
 func (found listing) add(f store.File) {
-	line, ok := parseLine(f.Name)
+	line, ok := parseTimeline(f.Name)
 	if !ok {
 		return
 	}
 	name := f.Name[len(line.Prefix()):]
 	c := found[line]
 	if c == nil {
-		c = &Catalog{Line: line}
+		c = &Catalog{Timeline: line}
 	}
 	if l, ok := parseLog(name, f.Size); ok {
 		c.Logs = append(c.Logs, l)
@@ -106,7 +106,7 @@ func (found listing) catalogs() []*Catalog {
 		all = append(all, c)
 	}
 	slices.SortFunc(all, func(a, b *Catalog) int {
-		return cmp.Or(cmp.Compare(a.Line.Cluster, b.Line.Cluster), cmp.Compare(a.Line.Number, b.Line.Number))
+		return cmp.Or(cmp.Compare(a.Timeline.Cluster, b.Timeline.Cluster), cmp.Compare(a.Timeline.Number, b.Timeline.Number))
 	})
 	return all
 }
@@ -119,7 +119,7 @@ func ignoreForeign(err error, prefix string) error {
 		return err
 	}
 	for _, dir := range unreadable.Directories {
-		if _, ok := parseLine(dir + "/"); ok && strings.HasPrefix(dir+"/", prefix) {
+		if _, ok := parseTimeline(dir + "/"); ok && strings.HasPrefix(dir+"/", prefix) {
 			return fmt.Errorf("cannot read the directory %s: %w", dir, unreadable.Err)
 		}
 	}
@@ -281,7 +281,7 @@ func (c *Catalog) firstNeeded(since time.Time) Base {
 	w := windows[i]
 	// Find a lower bound for the cluster's revision at the given time: the revision of the last
 	// base snapshot before that time.
-	point := Moment{w.From.Revision, later(w.From.Time, since)}
+	point := PointInTime{w.From.Revision, later(w.From.Time, since)}
 	for _, b := range c.Bases {
 		if b.Revision > w.To.Revision || b.Revision >= w.From.Revision && b.Time.After(since) {
 			break

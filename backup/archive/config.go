@@ -50,7 +50,7 @@ func FormerTenants(ctx context.Context, s store.Store, id uint64, present []*kvd
 	err := s.List(ctx, tenantsDir+"/", func(f store.File) error {
 		name, rest, _ := strings.Cut(strings.TrimPrefix(f.Name, tenantsDir+"/"), "/")
 		dir := tenantsDir + "/" + name
-		if line, ok := parseLine(rest); skip[dir] || !ok || line.Cluster != id {
+		if line, ok := parseTimeline(rest); skip[dir] || !ok || line.Cluster != id {
 			return nil
 		}
 		if dirs[dir] == nil {
@@ -102,7 +102,7 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 	read := func(l Log) error {
 		var inFile *kvdpb.ArchiveConfig
 		var from int64
-		err := readLog(ctx, w.From, w.Catalog.Line, l, func(f *kvdpb.ArchiveFrame) error {
+		err := readLog(ctx, w.From, w.Catalog.Timeline, l, func(f *kvdpb.ArchiveFrame) error {
 			from = cmp.Or(f.GetHead().GetFrom(), from)
 			c := f.GetBlock().GetConfig()
 			if c != nil && (inFile == nil || c.AtMs <= at) {

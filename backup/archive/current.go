@@ -18,7 +18,7 @@ import (
 func (w *Wanted) SourceCompaction(ctx context.Context) (revision int64, known bool) {
 	for _, l := range slices.Backward(w.Catalog.inOrder()) {
 		read := false
-		err := readLog(ctx, w.From, w.Catalog.Line, l, func(f *kvdpb.ArchiveFrame) error {
+		err := readLog(ctx, w.From, w.Catalog.Timeline, l, func(f *kvdpb.ArchiveFrame) error {
 			read, revision = true, max(revision, f.GetEnd().GetCompactRevision())
 			return nil
 		})

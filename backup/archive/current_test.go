@@ -13,7 +13,7 @@ import (
 
 func TestRestoreHasExactlyTheVersionsThatACompactionKeeps(t *testing.T) {
 	rng, ctx := rand.New(rand.NewPCG(1, 2)), t.Context()
-	m, line := newModel(), Line{Cluster: cluster}
+	m, line := newModel(), Timeline{Cluster: cluster}
 	for range 60 {
 		m.write(rng)
 	}
@@ -50,7 +50,7 @@ func TestRestoreHasExactlyTheVersionsThatACompactionKeeps(t *testing.T) {
 func TestRestoreWithoutHistoryHasExactlyTheCurrentVersions(t *testing.T) {
 	for seed := range uint64(8) {
 		rng, ctx := rand.New(rand.NewPCG(seed, 2)), t.Context()
-		m, line, s := newModel(), Line{Cluster: cluster}, &storetest.Memory{}
+		m, line, s := newModel(), Timeline{Cluster: cluster}, &storetest.Memory{}
 		for range 80 {
 			m.write(rng)
 		}

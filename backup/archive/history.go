@@ -48,7 +48,7 @@ type listener struct {
 
 // asFileError turns an error that says that a file is corrupt or missing into a FileError.
 func asFileError(name string, err error) error {
-	if errors.Is(err, ErrDamaged) || errors.Is(err, store.ErrMissing) {
+	if errors.Is(err, ErrCorrupt) || errors.Is(err, store.ErrMissing) {
 		return &FileError{name, err}
 	}
 	return err
@@ -56,7 +56,7 @@ func asFileError(name string, err error) error {
 
 // openEtcdBase opens a base snapshot in etcd's format and verifies its checksum. A snapshot that is
 // remote or encrypted is first copied to a temporary file in dir.
-func openEtcdBase(ctx context.Context, from Place, line Line, b Base, dir string) (*etcdfile.Reader, error) {
+func openEtcdBase(ctx context.Context, from Place, line Timeline, b Base, dir string) (*etcdfile.Reader, error) {
 	name := line.Prefix() + b.Name()
 	content, err := from.Get(ctx, name)
 	if err != nil {
@@ -67,11 +67,11 @@ func openEtcdBase(ctx context.Context, from Place, line Line, b Base, dir string
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return &FileError{b.Name(), fmt.Errorf("%s: %w: %w", name, ErrDamaged, err)}
+		return &FileError{b.Name(), fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)}
 	}
 	f, local := content.(*os.File)
 	if !local || b.Sealed {
-		if err = scratch.Dir(dir).Allow(b.Size); err == nil {
+		if err = scratch.ScratchDir(dir).Allow(b.Size); err == nil {
 			f, err = os.CreateTemp(dir, "kvd-base-")
 		}
 		if err != nil {
@@ -104,7 +104,7 @@ func openEtcdBase(ctx context.Context, from Place, line Line, b Base, dir string
 }
 
 // readLog reads a whole log file, and checks that its content matches its name.
-func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.ArchiveFrame) error) error {
+func readLog(ctx context.Context, from Place, line Timeline, l Log, fn func(*kvdpb.ArchiveFrame) error) error {
 	name := line.Prefix() + l.Name()
 	content, err := from.Get(ctx, name)
 	if l.Empty() && errors.Is(err, store.ErrMissing) {
@@ -125,13 +125,13 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 		switch {
 		case errors.Is(err, io.EOF):
 			if r.last != l.To {
-				return asFileError(l.Name(), r.damaged("it ends at revision %d", r.last))
+				return asFileError(l.Name(), r.corrupt("it ends at revision %d", r.last))
 			}
 			return nil
 		case err != nil:
 			return asFileError(l.Name(), err)
 		case first && (f.GetHead().From != l.From || f.GetHead().ClusterId != line.Cluster):
-			return asFileError(l.Name(), r.damaged("it begins at revision %d of cluster %016x", f.GetHead().From, f.GetHead().ClusterId))
+			return asFileError(l.Name(), r.corrupt("it begins at revision %d of cluster %016x", f.GetHead().From, f.GetHead().ClusterId))
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
@@ -143,7 +143,7 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 
 // follow reads a sequence of log files, and passes the changes with revisions in (after, to] to a
 // listener.
-func follow(ctx context.Context, from Place, line Line, chain []Log, after, to int64, tell listener) error {
+func follow(ctx context.Context, from Place, line Timeline, chain []Log, after, to int64, tell listener) error {
 	f := &logFollower{after: after, to: to, tell: tell}
 	for _, l := range chain {
 		f.log = l

@@ -78,7 +78,7 @@ func (l Log) contains(empty Log) bool {
 }
 
 // Merge concatenates the files of a group from Mergeable into one new file.
-func Merge(ctx context.Context, s store.Store, line Line, group []Log, run uint32) (Log, error) {
+func Merge(ctx context.Context, s store.Store, line Timeline, group []Log, run uint32) (Log, error) {
 	out := mergedName(group, run)
 	var file bytes.Buffer
 	for _, l := range group {
@@ -94,7 +94,7 @@ func Merge(ctx context.Context, s store.Store, line Line, group []Log, run uint3
 	return out, copyLog(ctx, s, line, out, io.Discard)
 }
 
-func copyLog(ctx context.Context, s store.Store, line Line, l Log, to io.Writer) error {
+func copyLog(ctx context.Context, s store.Store, line Timeline, l Log, to io.Writer) error {
 	name := line.Prefix() + l.Name()
 	content, err := s.Get(ctx, name)
 	if err != nil {

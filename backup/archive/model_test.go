@@ -71,7 +71,7 @@ func (m *model) write(rng *rand.Rand) {
 }
 
 // log stores a log file with the changes of the revisions [from, to].
-func (m *model) log(t *testing.T, s store.Store, line Line, from, to int64, run uint32) Log {
+func (m *model) log(t *testing.T, s store.Store, line Timeline, from, to int64, run uint32) Log {
 	t.Helper()
 	w, err := NewWriter(&kvdpb.ArchiveHead{ClusterId: line.Cluster, From: from, Run: uint64(run)}, m.to)
 	require.NoError(t, err)
@@ -81,7 +81,7 @@ func (m *model) log(t *testing.T, s store.Store, line Line, from, to int64, run 
 		}
 	}
 	for rev := from; rev <= to; rev++ {
-		require.NoError(t, w.Moment(&kvdpb.ArchiveMoment{Revision: rev, AtMs: m.at(rev).UnixMilli()}))
+		require.NoError(t, w.PointInTime(&kvdpb.ArchiveMoment{Revision: rev, AtMs: m.at(rev).UnixMilli()}))
 	}
 	require.NoError(t, w.State(&kvdpb.ArchiveLeases{All: true, Granted: []*kvdpb.ArchiveLease{{Id: 1, Ttl: 60}, {Id: 9, Ttl: 90}}}, nil, nil))
 	content, err := w.Finish(to)
@@ -92,7 +92,7 @@ func (m *model) log(t *testing.T, s store.Store, line Line, from, to int64, run 
 }
 
 // base stores a base snapshot at revision rev, with the history since revision compact.
-func (m *model) base(t *testing.T, s store.Store, line Line, compact, rev int64) {
+func (m *model) base(t *testing.T, s store.Store, line Timeline, compact, rev int64) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "db")
 	w, err := etcdfile.Create(path)
@@ -161,7 +161,7 @@ func stateOf(t *testing.T, path string) (state map[string]*kvdpb.ArchiveChange, 
 
 func only(t *testing.T, s store.Store) *Catalog {
 	t.Helper()
-	lines, err := Lines(t.Context(), s)
+	lines, err := Timelines(t.Context(), s)
 	require.NoError(t, err)
 	require.Len(t, lines, 1)
 	return lines[0]

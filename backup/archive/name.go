@@ -37,9 +37,9 @@ const (
 )
 
 var (
-	logName  = regexp.MustCompile(`^log/(\d{19})-(\d{19})-(\d{8}T\d{6}\.\d{3}Z)-([0-9a-f]{8})\.kvdlog$`)
-	baseName = regexp.MustCompile(`^base/(\d{19})-(\d{8}T\d{6}\.\d{3}Z)-([0-9a-f]{8})\.db(\.age)?$`)
-	lineName = regexp.MustCompile(`^([0-9a-f]{16})-(\d{4}|[1-9]\d{4,8})/`)
+	logName      = regexp.MustCompile(`^log/(\d{19})-(\d{19})-(\d{8}T\d{6}\.\d{3}Z)-([0-9a-f]{8})\.kvdlog$`)
+	baseName     = regexp.MustCompile(`^base/(\d{19})-(\d{8}T\d{6}\.\d{3}Z)-([0-9a-f]{8})\.db(\.age)?$`)
+	timelineName = regexp.MustCompile(`^([0-9a-f]{16})-(\d{4}|[1-9]\d{4,8})/`)
 
 	markerName = regexp.MustCompile(`^mark-[0-9a-z-]+$`)
 )
@@ -105,25 +105,25 @@ func parseRun(text string) (uint32, bool) {
 	return uint32(n), err == nil
 }
 
-// Line identifies a timeline, which is one unbroken sequence of revisions in a cluster's backup.
-type Line struct {
+// Timeline identifies a timeline, which is one unbroken sequence of revisions in a cluster's backup.
+type Timeline struct {
 	Cluster uint64
 	Number  int
 }
 
 // Prefix returns the timeline's directory, with a trailing slash.
-func (l Line) Prefix() string { return fmt.Sprintf("%016x-%04d/", l.Cluster, l.Number) }
+func (l Timeline) Prefix() string { return fmt.Sprintf("%016x-%04d/", l.Cluster, l.Number) }
 
 // String returns the timeline's name as shown to users.
-func (l Line) String() string { return strings.TrimSuffix(l.Prefix(), "/") }
+func (l Timeline) String() string { return strings.TrimSuffix(l.Prefix(), "/") }
 
-// parseLine parses the timeline directory at the start of a path. ok is false if there is none.
-func parseLine(name string) (l Line, ok bool) {
-	m := lineName.FindStringSubmatch(name)
+// parseTimeline parses the timeline directory at the start of a path. ok is false if there is none.
+func parseTimeline(name string) (l Timeline, ok bool) {
+	m := timelineName.FindStringSubmatch(name)
 	if m == nil {
 		return l, false
 	}
 	cluster, err := strconv.ParseUint(m[1], 16, 64)
 	number, nerr := strconv.Atoi(m[2])
-	return Line{cluster, number}, err == nil && nerr == nil
+	return Timeline{cluster, number}, err == nil && nerr == nil
 }

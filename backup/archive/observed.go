@@ -21,11 +21,11 @@ type observations struct {
 	// base is the position of the base snapshot, and point is the restore point. Only the changes
 	// between them are applied. A zero point.Time means the time at which point.Revision was
 	// written.
-	base, point Moment
+	base, point PointInTime
 	head        *kvdpb.ArchiveHead
 
 	auth   *kvdpb.ArchiveAuth
-	authAt Moment
+	authAt PointInTime
 	// resumed holds the users and roles that a backup writer recorded at its startup, if it started
 	// after the restore point. If they differ from the restored users and roles, the time of the
 	// change is unknown. The restore then warns that the change may precede the restore point.
@@ -49,7 +49,7 @@ type observations struct {
 }
 
 type datedLeases struct {
-	at      Moment
+	at      PointInTime
 	changes *kvdpb.ArchiveLeases
 }
 
@@ -60,12 +60,12 @@ type stateFile struct {
 
 func newObservations(base Base, revision int64, at time.Time) *observations {
 	return &observations{
-		base: Moment{base.Revision, base.Time}, point: Moment{revision, at},
+		base: PointInTime{base.Revision, base.Time}, point: PointInTime{revision, at},
 		ttls: map[int64]int64{}, present: map[stateFile]bool{},
 	}
 }
 
-func (m Moment) compare(other Moment) int {
+func (m PointInTime) compare(other PointInTime) int {
 	return cmp.Or(cmp.Compare(m.Revision, other.Revision), m.Time.Compare(other.Time))
 }
 
@@ -77,7 +77,7 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	}
 	if end := f.GetEnd(); end != nil {
 		o.present[stateFile{o.head.Run, end.To, end.StateMs}] = true
-		previous := Moment{o.head.From - 1, time.UnixMilli(end.PreviousStateMs)}
+		previous := PointInTime{o.head.From - 1, time.UnixMilli(end.PreviousStateMs)}
 		if end.PreviousStateMs != 0 && previous.compare(o.base) >= 0 && o.reaches(previous.Revision) {
 			o.needed = append(o.needed, stateFile{o.head.Run, previous.Revision, end.PreviousStateMs})
 		}
@@ -86,13 +86,13 @@ func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	if block.GetAuth() == nil && block.GetLeases() == nil {
 		return
 	}
-	at := Moment{block.Observed.GetRevision(), time.UnixMilli(block.Observed.GetAtMs())}
+	at := PointInTime{block.Observed.GetRevision(), time.UnixMilli(block.Observed.GetAtMs())}
 	stale := at.compare(o.base) < 0
 	if block.Observed == nil {
 		// Older releases did not record when users, roles or leases changed, so assume the revision
 		// just before this section of the log file. Those releases checked for changes once per
 		// section, at most five seconds after its first revision.
-		at, stale = Moment{o.head.From - 1, l.Time}, false
+		at, stale = PointInTime{o.head.From - 1, l.Time}, false
 	}
 	applies := at.compare(o.point) <= 0
 	switch a := block.Auth; {
@@ -210,14 +210,14 @@ func decodeAuth(a *kvdpb.ArchiveAuth) (etcdfile.Auth, error) {
 	for _, b := range a.Users {
 		u := &authpb.User{}
 		if err := proto.Unmarshal(b, u); err != nil {
-			return out, fmt.Errorf("%w: a user cannot be read: %w", ErrDamaged, err)
+			return out, fmt.Errorf("%w: a user cannot be read: %w", ErrCorrupt, err)
 		}
 		out.Users = append(out.Users, u)
 	}
 	for _, b := range a.Roles {
 		r := &authpb.Role{}
 		if err := proto.Unmarshal(b, r); err != nil {
-			return out, fmt.Errorf("%w: a role cannot be read: %w", ErrDamaged, err)
+			return out, fmt.Errorf("%w: a role cannot be read: %w", ErrCorrupt, err)
 		}
 		out.Roles = append(out.Roles, r)
 	}

@@ -17,7 +17,7 @@ import (
 // Older releases wrote users and roles at the end of a log file, without a timestamp. A restore
 // must still pick the right version.
 func TestRestoreReadsAuthRecordsWithoutTimestampFromOldReleases(t *testing.T) {
-	m, line, s := newModel(), Line{Cluster: cluster}, &storetest.Memory{}
+	m, line, s := newModel(), Timeline{Cluster: cluster}, &storetest.Memory{}
 	m.base(t, s, line, 1, 1)
 	for i, l := range []Log{{From: 2, To: 5}, {From: 6, To: 5}, {From: 6, To: 9}} {
 		w, err := NewWriter(&kvdpb.ArchiveHead{ClusterId: cluster, From: l.From}, nil)
@@ -52,21 +52,21 @@ func TestResolveRejectsMissingOrAmbiguousRestorePoint(t *testing.T) {
 	for range 60 {
 		m.write(rng)
 	}
-	old, newer := Line{cluster, 0}, Line{cluster, 1}
+	old, newer := Timeline{cluster, 0}, Timeline{cluster, 1}
 	m.base(t, s, old, 1, 10)
 	m.log(t, s, old, 11, 35, 1)
 	m.base(t, s, newer, 1, 30)
 	m.log(t, s, newer, 31, 40, 1)
 	m.log(t, s, newer, 45, 50, 1)
-	lines, err := Lines(t.Context(), s)
+	lines, err := Timelines(t.Context(), s)
 	require.NoError(t, err)
 	resolve := func(p Point) (Wanted, error) {
 		return Resolve(t.Context(), Place{Store: s}, []*Catalog{lines[1], lines[0]}, p)
 	}
-	for p, want := range map[Point]Line{{Revision: 20}: old, {Revision: 38}: newer, {Time: m.at(20)}: old} {
+	for p, want := range map[Point]Timeline{{Revision: 20}: old, {Revision: 38}: newer, {Time: m.at(20)}: old} {
 		w, err := resolve(p)
 		require.NoError(t, err)
-		require.Equal(t, want, w.Catalog.Line)
+		require.Equal(t, want, w.Catalog.Timeline)
 	}
 	for p, want := range map[Point]string{
 		{}: "revisions 41 to 44 are missing", {Revision: 33}: "several timelines", {Time: m.at(33)}: "several timelines",

@@ -66,13 +66,13 @@ func newPartReader(content io.Reader, name string) *partReader {
 	return &partReader{name: name, source: s, r: bufio.NewReaderSize(s, 64<<10)}
 }
 
-// damaged returns an error that wraps ErrDamaged. If a read from the storage has failed, it returns
+// corrupt returns an error that wraps ErrCorrupt. If a read from the storage has failed, it returns
 // that error instead, because the file may be intact.
-func (r *partReader) damaged(format string, args ...any) error {
+func (r *partReader) corrupt(format string, args ...any) error {
 	if r.source.err != nil {
 		return fmt.Errorf("read %s: %w", r.name, r.source.err)
 	}
-	return fmt.Errorf("%s: %w: %s", r.name, ErrDamaged, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%s: %w: %s", r.name, ErrCorrupt, fmt.Sprintf(format, args...))
 }
 
 // next starts reading the log file's next checksummed section (part). The previous section must
@@ -84,18 +84,18 @@ func (r *partReader) next() (*part, error) {
 		return nil, io.EOF
 	}
 	if err != nil {
-		return nil, r.damaged("it is cut short")
+		return nil, r.corrupt("it is cut short")
 	}
 	if got := head[:len(magic)]; string(got) != magic {
 		if bytes.HasPrefix(got, []byte(magic[:6])) {
 			return nil, fmt.Errorf("%s has format %q, which this kvd does not know: use a newer one", r.name, got[6:])
 		}
-		return nil, r.damaged("it does not begin as a file of the log")
+		return nil, r.corrupt("it does not begin as a file of the log")
 	}
 	r.any = true
 	size := int64(binary.BigEndian.Uint64(head[len(magic)+1:]))
 	if size < 0 {
-		return nil, r.damaged("a part of %d bytes", uint64(size))
+		return nil, r.corrupt("a part of %d bytes", uint64(size))
 	}
 	p := &part{kind: head[len(magic)], want: head[partHeader-sha256.Size:], sum: sha256.New()}
 	p.left = &io.LimitedReader{R: r.r, N: size}
@@ -106,10 +106,10 @@ func (r *partReader) next() (*part, error) {
 // finish reads the rest of the log file section p, and verifies its length and checksum.
 func (r *partReader) finish(p *part) error {
 	if _, err := io.Copy(io.Discard, p.content); err != nil {
-		return r.damaged("%v", err)
+		return r.corrupt("%v", err)
 	}
 	if p.left.N > 0 || !bytes.Equal(p.sum.Sum(nil), p.want) {
-		return r.damaged("a part is cut short, or its SHA-256 does not match")
+		return r.corrupt("a part is cut short, or its SHA-256 does not match")
 	}
 	return nil
 }

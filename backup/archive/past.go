@@ -48,7 +48,7 @@ func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 		return nil, err
 	}
 	_, err = w.read(ctx, p.dir, func(files plan, base *baseReader) error {
-		sorter := extsort.New(extsort.Options{Dir: p.dir, Space: scratch.Dir(p.dir)})
+		sorter := extsort.New(extsort.Options{Dir: p.dir, Space: scratch.ScratchDir(p.dir)})
 		err := w.sort(ctx, files, base, sorter)
 		if err == nil {
 			err = p.fill(ctx, sorter)
@@ -79,7 +79,7 @@ func (w *Wanted) sort(ctx context.Context, files plan, base *baseReader, into *e
 		return err
 	}
 	logs := slices.DeleteFunc(files.logs, Log.Empty)
-	return follow(ctx, w.From, w.Catalog.Line, logs, files.base.Revision, w.Revision, listener{row: add})
+	return follow(ctx, w.From, w.Catalog.Timeline, logs, files.base.Revision, w.Revision, listener{row: add})
 }
 
 // fill writes the latest version of each key to the file, skipping deleted keys.

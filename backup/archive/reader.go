@@ -19,8 +19,8 @@ const (
 	maxPlain = 512 << 20
 )
 
-// ErrDamaged means that a backup file is corrupt.
-var ErrDamaged = errors.New("the file is damaged")
+// ErrCorrupt means that a backup file is corrupt.
+var ErrCorrupt = errors.New("the file is damaged")
 
 // Reader reads and validates a log file of the continuous backup.
 type Reader struct {
@@ -61,12 +61,12 @@ func (r *Reader) Next() (*kvdpb.ArchiveFrame, error) {
 	case f.GetEnd() != nil:
 		return f, r.end(f.GetEnd())
 	case f.GetBlock() == nil:
-		return nil, r.damaged("a frame is neither a block nor the end")
+		return nil, r.corrupt("a frame is neither a block nor the end")
 	}
 	for _, c := range f.GetBlock().Changes {
 		if c.Revision < max(r.last, r.head.From) || len(c.Key) == 0 ||
 			(!c.Deleted && (c.CreateRevision < 1 || c.CreateRevision > c.Revision || c.Version < 1)) {
-			return nil, r.damaged("a change at revision %d after %d is malformed", c.Revision, r.last)
+			return nil, r.corrupt("a change at revision %d after %d is malformed", c.Revision, r.last)
 		}
 		r.last = c.Revision
 		r.changes++
@@ -89,7 +89,7 @@ func (r *Reader) begin() (*kvdpb.ArchiveFrame, error) {
 			return nil, err
 		}
 	default:
-		return nil, r.damaged("a part of kind %d", p.kind)
+		return nil, r.corrupt("a part of kind %d", p.kind)
 	}
 	r.part, r.frames = p, bufio.NewReaderSize(content, 64<<10)
 	f, err := r.frame()
@@ -98,7 +98,7 @@ func (r *Reader) begin() (*kvdpb.ArchiveFrame, error) {
 	}
 	head := f.GetHead()
 	if head == nil || head.From < 1 || r.head != nil && (head.From != r.last+1 || head.ClusterId != r.head.ClusterId) {
-		return nil, r.damaged("a part has no head, or does not follow on the one before it")
+		return nil, r.corrupt("a part has no head, or does not follow on the one before it")
 	}
 	r.head, r.last, r.changes = head, head.From-1, 0
 	return f, nil
@@ -111,7 +111,7 @@ func (r *Reader) open(content io.Reader) (io.Reader, error) {
 	case errors.Is(err, seal.ErrNoKey) || errors.Is(err, seal.ErrOtherKey):
 		return nil, fmt.Errorf("%s: %w", r.name, err)
 	case err != nil:
-		return nil, r.damaged("%v", err)
+		return nil, r.corrupt("%v", err)
 	}
 	return plain, nil
 }
@@ -120,11 +120,11 @@ func (r *Reader) open(content io.Reader) (io.Reader, error) {
 func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 	plain, err := r.decoder.next(r.frames)
 	if err != nil {
-		return nil, r.damaged("%v", err)
+		return nil, r.corrupt("%v", err)
 	}
 	f := &kvdpb.ArchiveFrame{}
 	if err := proto.Unmarshal(plain, f); err != nil {
-		return nil, r.damaged("a frame cannot be read: %v", err)
+		return nil, r.corrupt("a frame cannot be read: %v", err)
 	}
 	return f, nil
 }
@@ -133,10 +133,10 @@ func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 // changes read match the section's end record, and verifies the checksum.
 func (r *Reader) end(end *kvdpb.ArchiveEnd) error {
 	if end.To < r.last || end.Changes != r.changes {
-		return r.damaged("the end of a part does not fit to its changes")
+		return r.corrupt("the end of a part does not fit to its changes")
 	}
 	if _, err := r.frames.ReadByte(); !errors.Is(err, io.EOF) {
-		return r.damaged("a part has data after its end")
+		return r.corrupt("a part has data after its end")
 	}
 	p := r.part
 	r.part, r.last = nil, end.To

@@ -24,7 +24,7 @@ func sample(t testing.TB) []byte {
 		}))
 	}
 	require.NoError(t, w.Change(&kvdpb.ArchiveChange{Revision: 9, Key: []byte("k"), Deleted: true}))
-	require.NoError(t, w.Moment(&kvdpb.ArchiveMoment{Revision: 9, AtMs: 1000}))
+	require.NoError(t, w.PointInTime(&kvdpb.ArchiveMoment{Revision: 9, AtMs: 1000}))
 	require.NoError(t, w.State(&kvdpb.ArchiveLeases{All: true}, &kvdpb.ArchiveAuth{Enabled: true}, []*kvdpb.ArchiveHash{{Revision: 5, Sum: 1}}))
 	content, err := w.Finish(10)
 	require.NoError(t, err)
@@ -92,7 +92,8 @@ func TestLargeLogFilesKeepTheOrderOfTheirBlocks(t *testing.T) {
 		require.NoError(t, err)
 		read := 0
 		for _, b := range blocks {
-			if read += len(b.Changes); b.Observed != nil {
+			read += len(b.Changes)
+			if b.Observed != nil {
 				require.Equal(t, changes/2, read)
 			}
 		}
@@ -104,7 +105,7 @@ func TestReaderReportsCorruptFile(t *testing.T) {
 	whole := sample(t)
 	for cut := 0; cut < len(whole); cut += 1 + len(whole)/50 {
 		_, _, err := readAll(whole[:cut])
-		require.ErrorIs(t, err, ErrDamaged, "cut at %d", cut)
+		require.ErrorIs(t, err, ErrCorrupt, "cut at %d", cut)
 		require.ErrorContains(t, err, "a file")
 	}
 	for at := 0; at < len(whole); at += 1 + len(whole)/50 {
@@ -114,7 +115,7 @@ func TestReaderReportsCorruptFile(t *testing.T) {
 		require.ErrorContains(t, err, "a file", "byte %d", at)
 	}
 	_, _, err := readAll(append(bytes.Clone(whole), 0))
-	require.ErrorIs(t, err, ErrDamaged)
+	require.ErrorIs(t, err, ErrCorrupt)
 	later := bytes.Clone(whole)
 	copy(later, "kvdlog02")
 	_, _, err = readAll(later)
@@ -157,9 +158,9 @@ func TestFileNameRoundTrip(t *testing.T) {
 	gotBase, ok := parseBase(b.Name(), 0)
 	require.True(t, ok)
 	require.Equal(t, b, gotBase)
-	line, ok := parseLine(Line{Cluster: cluster, Number: 3}.Prefix() + b.Name())
+	line, ok := parseTimeline(Timeline{Cluster: cluster, Number: 3}.Prefix() + b.Name())
 	require.True(t, ok)
-	require.Equal(t, Line{Cluster: cluster, Number: 3}, line)
+	require.Equal(t, Timeline{Cluster: cluster, Number: 3}, line)
 	for _, bad := range []string{"", "log/x", "log/0000000000000000050-0000000000000000040-20261201T140003.000Z-0000beef.kvdlog",
 		"log/9999999999999999999-9999999999999999999-20261201T140003.000Z-0000beef.kvdlog", l.Name() + "x", "../" + l.Name()} {
 		_, ok := parseLog(bad, 0)

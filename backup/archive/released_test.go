@@ -30,7 +30,7 @@ func TestReadsBackupOfEarlierRelease(t *testing.T) {
 	keys, err := seal.ReadIdentities([]string{"testdata/level-4-test.key"}, nil)
 	require.NoError(t, err)
 	from := Place{Store: s, Keys: keys}
-	lines, err := Lines(t.Context(), s)
+	lines, err := Timelines(t.Context(), s)
 	require.NoError(t, err)
 	require.Len(t, lines, 1)
 	verified, err := Verify(t.Context(), from, lines[0], t.TempDir())
@@ -59,7 +59,8 @@ func describeSnapshot(t *testing.T, path string) string {
 	defer r.Close()
 	keys, leases := map[string]string{}, map[int64]int64{}
 	require.NoError(t, r.Rows(t.Context(), func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		if keys[string(kv.Key)] = string(kv.Value); rev.Tombstone {
+		keys[string(kv.Key)] = string(kv.Value)
+		if rev.Tombstone {
 			delete(keys, string(kv.Key))
 		}
 		return nil

@@ -101,7 +101,7 @@ func (r *Replay) ReadLog(ctx context.Context, row func(etcdfile.Revision, *etcdf
 		}
 		return nil
 	}}
-	if err := follow(ctx, w.From, w.Catalog.Line, p.logs, p.base.Revision, w.Revision, tell); err != nil {
+	if err := follow(ctx, w.From, w.Catalog.Timeline, p.logs, p.base.Revision, w.Revision, tell); err != nil {
 		return nil, err
 	}
 	if c := r.current; c != nil {

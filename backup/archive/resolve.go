@@ -38,7 +38,7 @@ func Resolve(ctx context.Context, from Place, lines []*Catalog, p Point) (Wanted
 	newest := c.Newest()
 	switch {
 	case newest == 0 && len(lines) > 1:
-		return Wanted{}, fmt.Errorf("the newest timeline has no snapshot yet. Choose an older one:%s", DescribeLines(lines[1:]))
+		return Wanted{}, fmt.Errorf("the newest timeline has no snapshot yet. Choose an older one:%s", DescribeTimelines(lines[1:]))
 	case newest == 0:
 		return Wanted{}, errNoBase
 	case newest < c.Last():
@@ -58,9 +58,9 @@ func resolveRevision(from Place, lines []*Catalog, revision int64) (Wanted, erro
 	}
 	switch {
 	case len(matches) == 0:
-		return Wanted{}, fmt.Errorf("no timeline covers revision %d. The backup has:%s", revision, DescribeLines(lines))
+		return Wanted{}, fmt.Errorf("no timeline covers revision %d. The backup has:%s", revision, DescribeTimelines(lines))
 	case len(matches) > 1:
-		return Wanted{}, fmt.Errorf("revision %d exists in several timelines. Choose one:%s", revision, DescribeLines(matches))
+		return Wanted{}, fmt.Errorf("revision %d exists in several timelines. Choose one:%s", revision, DescribeTimelines(matches))
 	case revision > matches[0].Last():
 		return Wanted{}, fmt.Errorf("revision %d is not in the backup, which ends at revision %d", revision, matches[0].Last())
 	}
@@ -92,11 +92,11 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 	}
 	switch {
 	case len(matches) > 1:
-		return Wanted{}, fmt.Errorf("%s is in several timelines. Choose one:%s", at.Format(timeFormat), DescribeLines(matches))
+		return Wanted{}, fmt.Errorf("%s is in several timelines. Choose one:%s", at.Format(timeFormat), DescribeTimelines(matches))
 	case found.Catalog != nil:
 		return found, nil
 	case len(matches) == 0 && len(lines) > 1:
-		return Wanted{}, fmt.Errorf("no timeline covers %s. The backup has:%s", at.Format(timeFormat), DescribeLines(lines))
+		return Wanted{}, fmt.Errorf("no timeline covers %s. The backup has:%s", at.Format(timeFormat), DescribeTimelines(lines))
 	}
 	return Wanted{}, failure
 }
@@ -106,7 +106,7 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 // right after a base snapshot. For a time within one second after a snapshot, revisionAt therefore
 // returns at least the snapshot's revision.
 func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int64, error) {
-	moments, err := c.momentsAround(ctx, from, at)
+	moments, err := c.pointsAround(ctx, from, at)
 	if err != nil {
 		return 0, err
 	}
@@ -119,17 +119,17 @@ func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int
 	return revision, err
 }
 
-// DescribeLines formats the restorable time ranges of the timelines for a message. Each range is on
+// DescribeTimelines formats the restorable time ranges of the timelines for a message. Each range is on
 // its own line, which starts with a newline character.
-func DescribeLines(lines []*Catalog) string {
+func DescribeTimelines(lines []*Catalog) string {
 	var text strings.Builder
 	for _, c := range lines {
 		windows := c.Windows()
 		if len(windows) == 0 {
-			fmt.Fprintf(&text, "\n  --timeline %s   no snapshot", c.Line)
+			fmt.Fprintf(&text, "\n  --timeline %s   no snapshot", c.Timeline)
 		}
 		for _, w := range windows {
-			fmt.Fprintf(&text, "\n  --timeline %s   %s", c.Line, w)
+			fmt.Fprintf(&text, "\n  --timeline %s   %s", c.Timeline, w)
 		}
 	}
 	return text.String()
@@ -205,7 +205,7 @@ func (w *Wanted) read(ctx context.Context, dir string, fn func(plan, *baseReader
 		if err != nil {
 			return err
 		}
-		reader, err := openBase(ctx, w.From, c.Line, p.base, dir)
+		reader, err := openBase(ctx, w.From, c.Timeline, p.base, dir)
 		if err != nil {
 			return err
 		}

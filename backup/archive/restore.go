@@ -44,7 +44,7 @@ func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var done Restored
 	skipped, err := r.read(ctx, dir, func(p plan, base *baseReader) (err error) {
-		space := scratch.Dir(filepath.Dir(r.Output))
+		space := scratch.ScratchDir(filepath.Dir(r.Output))
 		if len(r.Prefix) == 0 && p.base.Revision <= r.Revision && r.CompactAt <= max(base.contents.CompactRevision, 1) {
 			if err := space.Allow(base.size()); err != nil {
 				return err
@@ -92,7 +92,7 @@ type restoredFile struct {
 	row   []byte
 	value []byte
 	// unchecked counts the bytes written since the free space was checked.
-	space     scratch.Dir
+	space     scratch.ScratchDir
 	unchecked int
 }
 

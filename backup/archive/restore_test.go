@@ -19,7 +19,7 @@ import (
 func TestRandomHistoriesAreRestoredByRevisionAndByTime(t *testing.T) {
 	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		m, line := newModel(), Line{Cluster: cluster}
+		m, line := newModel(), Timeline{Cluster: cluster}
 		s := &storetest.Memory{}
 		from := Place{Store: s}
 		if seed%2 == 1 {
@@ -91,7 +91,7 @@ func newKeys(t *testing.T) (*seal.Recipients, *seal.Identities) {
 // A missing or wrong private key gives a clear error. Merging files needs no key.
 func TestEncryptedBackupNeedsPrivateKeyToReadButNotToMerge(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 1))
-	m, line := newModel(), Line{Cluster: cluster}
+	m, line := newModel(), Timeline{Cluster: cluster}
 	s := &storetest.Memory{}
 	for range 60 {
 		m.write(rng)
@@ -121,7 +121,7 @@ func TestEncryptedBackupNeedsPrivateKeyToReadButNotToMerge(t *testing.T) {
 
 func TestRestoreAndVerifyReportRevisionsMissingFromBackup(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	m, line := newModel(), Line{Cluster: cluster}
+	m, line := newModel(), Timeline{Cluster: cluster}
 	s := &storetest.Memory{}
 	for range 60 {
 		m.write(rng)
@@ -162,7 +162,7 @@ func TestRestoreAndVerifyReportRevisionsMissingFromBackup(t *testing.T) {
 // A log that lacks one of a revision's changes is detected, although all its checksums are valid.
 func TestVerifyDetectsChangeMissingFromLogFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 1))
-	m, line := newModel(), Line{Cluster: cluster}
+	m, line := newModel(), Timeline{Cluster: cluster}
 	s := &storetest.Memory{}
 	for range 60 {
 		m.write(rng)
@@ -172,13 +172,13 @@ func TestVerifyDetectsChangeMissingFromLogFile(t *testing.T) {
 	m.changes = append(m.changes[:40:40], m.changes[41:]...)
 	m.log(t, s, line, 11, 60, 1)
 	_, err := Verify(t.Context(), Place{Store: s}, only(t, s), t.TempDir())
-	require.ErrorIs(t, err, ErrDamaged)
+	require.ErrorIs(t, err, ErrCorrupt)
 }
 
 func TestFindRevisionByTime(t *testing.T) {
 	second := func(n int) time.Time { return time.Date(2026, 12, 1, 14, 0, n, 0, time.UTC) }
-	moments := func() []Moment {
-		return []Moment{{10, second(0)}, {20, second(51)}, {30, second(52)}, {40, second(300)}, {50, second(301)}, {60, second(295)}, {70, second(302)}}
+	moments := func() []PointInTime {
+		return []PointInTime{{10, second(0)}, {20, second(51)}, {30, second(52)}, {40, second(300)}, {50, second(301)}, {60, second(295)}, {70, second(302)}}
 	}
 	for _, c := range []struct {
 		at    int
@@ -206,7 +206,7 @@ func TestFindRevisionByTime(t *testing.T) {
 // Merging the files of an hour into one file does not change what can be restored.
 func TestMergingLogFilesKeepsRevisionsRestorable(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 1))
-	m, line := newModel(), Line{Cluster: cluster}
+	m, line := newModel(), Timeline{Cluster: cluster}
 	s := &storetest.Memory{}
 	for range 300 {
 		m.write(rng)

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Moment pairs a revision with a time at which that revision was the cluster's current one.
-type Moment struct {
+// PointInTime pairs a revision with a time at which that revision was the cluster's current one.
+type PointInTime struct {
 	Revision int64
 	Time     time.Time
 }
@@ -31,7 +31,7 @@ type UnclearError struct {
 	At time.Time
 	// Between lists the intervals of the backup's history that contain the requested time. Each
 	// interval takes two elements: its start, followed by its end.
-	Between []Moment
+	Between []PointInTime
 }
 
 func (e *UnclearError) Error() string {
@@ -48,7 +48,7 @@ func (e *UnclearError) Error() string {
 // At returns the revision that was current at the given time. The result is accurate to about a
 // second.
 func (c *Catalog) At(ctx context.Context, from Place, at time.Time) (int64, error) {
-	moments, err := c.momentsAround(ctx, from, at)
+	moments, err := c.pointsAround(ctx, from, at)
 	if err != nil {
 		return 0, err
 	}
@@ -58,29 +58,30 @@ func (c *Catalog) At(ctx context.Context, from Place, at time.Time) (int64, erro
 // complete reports whether the log has every revision in (after, to].
 func (c *Catalog) complete(after, to int64) bool { return c.Reach(after+1) >= to }
 
-// momentsAround returns the (revision, time) pairs that are needed to find the revision at the
+// pointsAround returns the (revision, time) pairs that are needed to find the revision at the
 // given time. It takes one pair from each file name, and more precise pairs from the content of the
 // log files near that time.
-func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) ([]Moment, error) {
-	var moments []Moment
+func (c *Catalog) pointsAround(ctx context.Context, from Place, at time.Time) ([]PointInTime, error) {
+	var moments []PointInTime
 	for _, b := range c.Bases {
-		moments = append(moments, Moment{b.Revision, b.Time})
+		moments = append(moments, PointInTime{b.Revision, b.Time})
 	}
 	order := c.inOrder()
 	slices.SortStableFunc(order, func(a, b Log) int { return cmp.Or(cmp.Compare(a.To, b.To), a.Time.Compare(b.Time)) })
 	before := time.Time{}
 	for _, l := range order {
-		moments = append(moments, Moment{l.To, l.Time})
+		moments = append(moments, PointInTime{l.To, l.Time})
 		low, high := before, l.Time
-		if before = l.Time; high.Before(low) {
+		before = l.Time
+		if high.Before(low) {
 			low, high = high, low
 		}
 		if l.Empty() || at.Before(low.Add(-maxClockSkew)) || at.After(high.Add(maxClockSkew)) {
 			continue
 		}
-		err := readLog(ctx, from, c.Line, l, func(f *kvdpb.ArchiveFrame) error {
+		err := readLog(ctx, from, c.Timeline, l, func(f *kvdpb.ArchiveFrame) error {
 			for _, m := range f.GetBlock().GetMoments() {
-				moments = append(moments, Moment{m.Revision, time.UnixMilli(m.AtMs)})
+				moments = append(moments, PointInTime{m.Revision, time.UnixMilli(m.AtMs)})
 			}
 			return nil
 		})
@@ -93,11 +94,11 @@ func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) (
 
 // findRevision returns the revision that was current at the given time. The callback "whole" must
 // report whether the backup has every revision in the range (after, to].
-func findRevision(moments []Moment, at time.Time, whole func(after, to int64) bool) (int64, error) {
+func findRevision(moments []PointInTime, at time.Time, whole func(after, to int64) bool) (int64, error) {
 	if len(moments) == 0 {
 		return 0, fmt.Errorf("the backup is empty")
 	}
-	slices.SortFunc(moments, func(a, b Moment) int { return cmp.Or(cmp.Compare(a.Revision, b.Revision), a.Time.Compare(b.Time)) })
+	slices.SortFunc(moments, func(a, b PointInTime) int { return cmp.Or(cmp.Compare(a.Revision, b.Revision), a.Time.Compare(b.Time)) })
 	for i := 1; i < len(moments); i++ {
 		if before := moments[i-1].Time; moments[i].Time.Before(before) && before.Sub(moments[i].Time) <= maxClockSkew {
 			moments[i].Time = before

@@ -10,7 +10,7 @@ import (
 func TestFindRevisionAfterABootIn1970(t *testing.T) {
 	second := func(n int) time.Time { return time.Date(2026, 12, 1, 14, 0, n, 0, time.UTC) }
 	find := func(n int) (int64, error) {
-		moments := []Moment{{10, second(0)}, {20, second(100)}, {30, time.Unix(60, 0)}, {40, second(300)}, {50, second(400)}}
+		moments := []PointInTime{{10, second(0)}, {20, second(100)}, {30, time.Unix(60, 0)}, {40, second(300)}, {50, second(400)}}
 		return findRevision(moments, second(n), func(int64, int64) bool { return true })
 	}
 	for at, want := range map[int]int64{50: 10, 350: 40} {

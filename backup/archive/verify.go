@@ -109,16 +109,16 @@ func (v *verifier) tolerate(err error) bool {
 		v.failures = append(v.failures, err)
 	}
 	if len(v.failures) >= maxFailures {
-		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Line, maxFailures))
+		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Timeline, maxFailures))
 		return false
 	}
-	return v.ctx.Err() == nil && !scratch.IsFull(err) && !store.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
+	return v.ctx.Err() == nil && !scratch.IsDiskFull(err) && !store.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
 }
 
 // readRemaining checks the log files that the replay has not reached.
 func (v *verifier) readRemaining() {
 	for _, l := range v.c.inOrder() {
-		if !v.read[l] && !v.tolerate(readLog(v.ctx, v.from, v.c.Line, l, func(*kvdpb.ArchiveFrame) error { return nil })) {
+		if !v.read[l] && !v.tolerate(readLog(v.ctx, v.from, v.c.Timeline, l, func(*kvdpb.ArchiveFrame) error { return nil })) {
 			return
 		}
 	}
@@ -126,7 +126,7 @@ func (v *verifier) readRemaining() {
 
 // base reads a base snapshot into a new audit.
 func (v *verifier) base(b Base) (*audit, error) {
-	r, err := openBase(v.ctx, v.from, v.c.Line, b, v.dir)
+	r, err := openBase(v.ctx, v.from, v.c.Timeline, b, v.dir)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +151,8 @@ func (v *verifier) advance(b Base, next *audit) bool {
 		return true
 	}
 	end, err := v.settle()
-	if v.audit = next; gap || end == nil {
+	v.audit = next
+	if gap || end == nil {
 		v.found.From = b.Revision
 	} else {
 		next.expected = end
@@ -163,7 +164,8 @@ func (v *verifier) advance(b Base, next *audit) bool {
 // state.
 func (v *verifier) settle() (*total, error) {
 	a := v.audit
-	if v.audit = nil; a == nil {
+	v.audit = nil
+	if a == nil {
 		return nil, nil
 	}
 	defer a.close()
@@ -172,7 +174,7 @@ func (v *verifier) settle() (*total, error) {
 		return nil, err
 	}
 	if a.expected != nil && *a.expected != totals[0] {
-		err = fmt.Errorf("%w: at revision %d the log leads to another state than %s has", ErrDamaged, a.base.Revision, a.base.Name())
+		err = fmt.Errorf("%w: at revision %d the log leads to another state than %s has", ErrCorrupt, a.base.Revision, a.base.Name())
 	} else if a.expected != nil {
 		v.found.Hashes++
 	}
@@ -182,7 +184,7 @@ func (v *verifier) settle() (*total, error) {
 	for _, h := range a.reported {
 		if sum, known := v.sums[h.Revision]; known && sum != h.Sum {
 			return nil, errors.Join(err,
-				fmt.Errorf("%w: at revision %d the state has the hash %08x, but the cluster reported %08x", ErrDamaged, h.Revision, sum, h.Sum))
+				fmt.Errorf("%w: at revision %d the state has the hash %08x, but the cluster reported %08x", ErrCorrupt, h.Revision, sum, h.Sum))
 		} else if known {
 			v.found.Hashes++
 		}
@@ -192,7 +194,7 @@ func (v *verifier) settle() (*total, error) {
 
 func (v *verifier) follow(b Base, to int64, at time.Time) error {
 	observed := newObservations(b, to, at)
-	err := follow(v.ctx, v.from, v.c.Line, v.c.logsFor(b, to, at), b.Revision, to, listener{row: func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+	err := follow(v.ctx, v.from, v.c.Timeline, v.c.logsFor(b, to, at), b.Revision, to, listener{row: func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		v.found.Changes++
 		return v.audit.add(rev, kv)
 	}, frame: func(l Log, frame *kvdpb.ArchiveFrame) error {
@@ -248,7 +250,7 @@ type keyState struct{ revision, create, version, sum int64 }
 
 func newAudit(b Base, dir string) *audit {
 	return &audit{base: b, checkpoints: []int64{b.Revision},
-		records: extsort.New(extsort.Options{Dir: dir, Bytes: auditBytes, Space: scratch.Dir(dir), MemoryFallback: true})}
+		records: extsort.New(extsort.Options{Dir: dir, Bytes: auditBytes, Space: scratch.ScratchDir(dir), MemoryFallback: true})}
 }
 
 // add records a version. The versions of a key must come in revision order.
@@ -259,7 +261,8 @@ func (a *audit) add(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		sum := mvcc.StateSum(&mvcc.Version{Key: a.key, Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version, Lease: kv.Lease})
 		s.create, s.version, s.sum = kv.Create, kv.Version, int64(sum)
 	}
-	if a.record = appendNumbers(a.record[:0], s.revision, s.create, s.version, s.sum); rev.Main > a.base.Revision {
+	a.record = appendNumbers(a.record[:0], s.revision, s.create, s.version, s.sum)
+	if rev.Main > a.base.Revision {
 		a.record = append(a.record, kv.Key[:min(len(kv.Key), quotedKeyBytes)]...)
 	}
 	id := sha256.Sum256(kv.Key)
@@ -313,9 +316,9 @@ func (a *audit) totals(ctx context.Context) ([]total, error) {
 func (s keyState) follows(old keyState, key []byte) error {
 	switch {
 	case s.version == 0 && old.version == 0:
-		return fmt.Errorf("%w: revision %d deletes %q, which is not there", ErrDamaged, s.revision, key)
+		return fmt.Errorf("%w: revision %d deletes %q, which is not there", ErrCorrupt, s.revision, key)
 	case s.version != 0 && (s.create != cmp.Or(old.create, s.revision) || s.version != old.version+1):
-		return fmt.Errorf("%w: revision %d puts version %d of %q, which does not follow on version %d", ErrDamaged, s.revision, s.version, key, old.version)
+		return fmt.Errorf("%w: revision %d puts version %d of %q, which does not follow on version %d", ErrCorrupt, s.revision, s.version, key, old.version)
 	}
 	return nil
 }

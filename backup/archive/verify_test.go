@@ -12,7 +12,7 @@ import (
 
 func TestVerifyNamesEveryBadFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 1))
-	m, line, s := newModel(), Line{Cluster: cluster}, &storetest.Memory{}
+	m, line, s := newModel(), Timeline{Cluster: cluster}, &storetest.Memory{}
 	for range 70 {
 		m.write(rng)
 	}
@@ -28,7 +28,7 @@ func TestVerifyNamesEveryBadFile(t *testing.T) {
 		require.NoError(t, s.Put(t.Context(), line.Prefix()+name, strings.NewReader("x"), 1))
 	}
 	_, err := Verify(t.Context(), Place{Store: s}, c, t.TempDir())
-	require.ErrorIs(t, err, ErrDamaged)
+	require.ErrorIs(t, err, ErrCorrupt)
 	for _, name := range bad {
 		require.ErrorContains(t, err, name)
 	}

@@ -13,7 +13,7 @@ import (
 // it.
 
 // Window is a period in which every point in time can be restored.
-type Window struct{ From, To Moment }
+type Window struct{ From, To PointInTime }
 
 // Windows returns the restorable time ranges, oldest first. Each range starts at a base snapshot,
 // and ends where the log ends or has a gap.
@@ -23,7 +23,7 @@ func (c *Catalog) Windows() (windows []Window) {
 			windows[n-1].To.Time = later(windows[n-1].To.Time, b.Time)
 			continue
 		}
-		w := Window{From: Moment{b.Revision, b.Time}, To: Moment{c.Reach(b.Revision + 1), b.Time}}
+		w := Window{From: PointInTime{b.Revision, b.Time}, To: PointInTime{c.Reach(b.Revision + 1), b.Time}}
 		for _, l := range c.Logs {
 			if l.To >= w.From.Revision && l.To <= w.To.Revision {
 				w.To.Time = later(w.To.Time, l.Time)
@@ -83,16 +83,16 @@ func (c *Catalog) startedTogether(earlier, later Window) bool {
 // Without returns a copy of the catalog without the files for whose names drop returns true.
 func (c *Catalog) Without(drop func(name string) bool) *Catalog {
 	return &Catalog{
-		Line:    c.Line,
-		Markers: c.Markers,
-		Logs:    slices.DeleteFunc(slices.Clone(c.Logs), func(l Log) bool { return drop(l.Name()) }),
-		Bases:   slices.DeleteFunc(slices.Clone(c.Bases), func(b Base) bool { return drop(b.Name()) }),
+		Timeline: c.Timeline,
+		Markers:  c.Markers,
+		Logs:     slices.DeleteFunc(slices.Clone(c.Logs), func(l Log) bool { return drop(l.Name()) }),
+		Bases:    slices.DeleteFunc(slices.Clone(c.Bases), func(b Base) bool { return drop(b.Name()) }),
 	}
 }
 
 // With returns a copy of the catalog that also contains the given log files and base snapshots.
 func (c *Catalog) With(logs []Log, bases []Base) *Catalog {
-	out := &Catalog{Line: c.Line, Logs: slices.Concat(c.Logs, logs), Bases: slices.Concat(c.Bases, bases), Markers: c.Markers}
+	out := &Catalog{Timeline: c.Timeline, Logs: slices.Concat(c.Logs, logs), Bases: slices.Concat(c.Bases, bases), Markers: c.Markers}
 	out.sort()
 	out.Logs, out.Bases = slices.Compact(out.Logs), slices.Compact(out.Bases)
 	return out

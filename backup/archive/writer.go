@@ -24,8 +24,8 @@ const (
 	// blockBytes is the approximate uncompressed size of a block, which is a group of changes that
 	// is compressed together in a log file.
 	blockBytes = 1 << 20
-	// momentBytes is the approximate encoded size of an ArchiveMoment.
-	momentBytes = 16
+	// pointInTimeBytes is the approximate encoded size of an ArchiveMoment.
+	pointInTimeBytes = 16
 )
 
 // compressing holds a token for each full block that is being compressed in the background. One
@@ -139,7 +139,8 @@ func (w *Writer) enqueue() error {
 func (w *Writer) collect(keep int) error {
 	for len(w.queue) > keep {
 		q := w.queue[0]
-		if <-q.done; q.err != nil {
+		<-q.done
+		if q.err != nil {
 			return q.err
 		}
 		if _, err := w.content.Write(q.frame); err != nil {
@@ -158,13 +159,13 @@ func (w *Writer) Change(c *kvdpb.ArchiveChange) error {
 	w.last = c.Revision
 	w.changes++
 	w.block.Changes = append(w.block.Changes, c)
-	return w.more(len(c.Key) + len(c.Value) + momentBytes)
+	return w.more(len(c.Key) + len(c.Value) + pointInTimeBytes)
 }
 
-// Moment adds a record that says which revision was current at a given time.
-func (w *Writer) Moment(m *kvdpb.ArchiveMoment) error {
+// PointInTime adds a record that says which revision was current at a given time.
+func (w *Writer) PointInTime(m *kvdpb.ArchiveMoment) error {
 	w.block.Moments = append(w.block.Moments, m)
-	return w.more(momentBytes)
+	return w.more(pointInTimeBytes)
 }
 
 // State adds lease changes, the auth state and state hashes. Each argument may be nil.

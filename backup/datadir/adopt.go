@@ -33,10 +33,10 @@ func (d *Dir) Unlink() error { return os.Remove(d.Join(lockName)) }
 // Erase deletes the identity file, and then everything else with a Reserved name, except the lock
 // file. The caller must know that kvd has created these files.
 func (d *Dir) Erase() error {
-	if err := os.RemoveAll(d.Join(stampName)); err != nil {
+	if err := os.RemoveAll(d.Join(identityName)); err != nil {
 		return err
 	}
-	d.stamp.Store(nil)
+	d.identity.Store(nil)
 	if err := durable.SyncDir(d.path); err != nil {
 		return err
 	}

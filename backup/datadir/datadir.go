@@ -28,14 +28,14 @@ const Format = 1
 const levelFormat = 2
 
 const (
-	lockName  = "LOCK"
-	stampName = "kvd.json"
+	lockName     = "LOCK"
+	identityName = "kvd.json"
 )
 
-// Stamp is the content of a data directory's identity file (kvd.json). It says which member of
+// Identity is the content of a data directory's identity file (kvd.json). It says which member of
 // which cluster the directory belongs to. For a given member, only Level, Left, Incarnation,
 // PeerURLs and ForcedFrom change after it is written.
-type Stamp struct {
+type Identity struct {
 	// Format is the version of the layout.
 	Format int `json:"format"`
 	// ClusterID and MemberID are etcd's 64-bit ids, in hexadecimal.
@@ -89,8 +89,8 @@ type Dir struct {
 	path string
 	lock *os.File
 	// others lists the files that were already in a new data directory and do not belong to kvd.
-	others []string
-	stamp  atomic.Pointer[Stamp]
+	others   []string
+	identity atomic.Pointer[Identity]
 	// raising serializes the writes of the identity file (the stamp).
 	raising sync.Mutex
 }
@@ -110,7 +110,7 @@ func Open(path string) (*Dir, error) {
 		return nil, err
 	}
 	d := &Dir{path: path, lock: lock, others: others}
-	if err = d.readStamp(); err == nil {
+	if err = d.readIdentity(); err == nil {
 		err = d.keepEtcdOut()
 	}
 	if err != nil {
@@ -135,17 +135,17 @@ func takeLock(path string) (*os.File, error) {
 	return lock, nil
 }
 
-func (d *Dir) readStamp() error {
-	text, err := os.ReadFile(d.Join(stampName))
+func (d *Dir) readIdentity() error {
+	text, err := os.ReadFile(d.Join(identityName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("read stamp of data directory: %w", err)
 	}
-	var s Stamp
+	var s Identity
 	if err := json.Unmarshal(text, &s); err != nil {
-		return fmt.Errorf("stamp %s of the data directory cannot be read: %w", d.Join(stampName), err)
+		return fmt.Errorf("stamp %s of the data directory cannot be read: %w", d.Join(identityName), err)
 	}
 	switch {
 	case s.Level > version.Newest:
@@ -156,18 +156,18 @@ func (d *Dir) readStamp() error {
 		return fmt.Errorf("data directory %q has format %d, written by a newer kvd; this kvd reads formats up to %d",
 			d.path, s.Format, levelFormat)
 	case s.Format < 1 || s.ClusterID == 0 || s.MemberID == 0:
-		return fmt.Errorf("stamp %s of the data directory is not valid", d.Join(stampName))
+		return fmt.Errorf("stamp %s of the data directory is not valid", d.Join(identityName))
 	}
-	d.stamp.Store(&s)
+	d.identity.Store(&s)
 	return nil
 }
 
-// Stamp returns the identity of the directory, or nil if it is new.
-func (d *Dir) Stamp() *Stamp { return d.stamp.Load() }
+// Identity returns the identity of the directory, or nil if it is new.
+func (d *Dir) Identity() *Identity { return d.identity.Load() }
 
 // Level returns the cluster compatibility level that is recorded in the directory's identity file.
 func (d *Dir) Level() version.Level {
-	if s := d.stamp.Load(); s != nil {
+	if s := d.identity.Load(); s != nil {
 		return s.Level
 	}
 	return version.Level0
@@ -182,7 +182,7 @@ func (d *Dir) Raise(level version.Level) error {
 	}
 	d.raising.Lock()
 	defer d.raising.Unlock()
-	old := d.stamp.Load()
+	old := d.identity.Load()
 	switch {
 	case old == nil:
 		return fmt.Errorf("data directory %q has no stamp that could be marked with a level", d.path)
@@ -198,7 +198,7 @@ func (d *Dir) Raise(level version.Level) error {
 func (d *Dir) Record(incarnation ID, peerURLs []string) error {
 	d.raising.Lock()
 	defer d.raising.Unlock()
-	old := d.stamp.Load()
+	old := d.identity.Load()
 	switch {
 	case old == nil:
 		return fmt.Errorf("data directory %q belongs to no member", d.path)
@@ -213,30 +213,31 @@ func (d *Dir) Record(incarnation ID, peerURLs []string) error {
 	return d.write(s)
 }
 
-// WriteStamp durably writes the directory's identity file. The directory must be new, or its
+// WriteIdentity durably writes the directory's identity file. The directory must be new, or its
 // previous member must have left the cluster.
-func (d *Dir) WriteStamp(s Stamp) error {
+func (d *Dir) WriteIdentity(s Identity) error {
 	d.raising.Lock()
 	defer d.raising.Unlock()
-	if old := d.stamp.Load(); old != nil && !old.Left {
+	if old := d.identity.Load(); old != nil && !old.Left {
 		return fmt.Errorf("data directory %q is stamped already", d.path)
 	}
 	return d.write(s)
 }
 
 // write replaces the identity file with s. The caller must hold d.raising.
-func (d *Dir) write(s Stamp) error {
-	if s.Format = Format; s.Level > version.Level0 {
+func (d *Dir) write(s Identity) error {
+	s.Format = Format
+	if s.Level > version.Level0 {
 		s.Format = levelFormat
 	}
 	text, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode stamp: %w", err)
 	}
-	if err := durable.WriteFile(d.Join(stampName), append(text, '\n')); err != nil {
+	if err := durable.WriteAtomically(d.Join(identityName), append(text, '\n')); err != nil {
 		return fmt.Errorf("stamp data directory: %w", err)
 	}
-	d.stamp.Store(&s)
+	d.identity.Store(&s)
 	return d.keepEtcdOut()
 }
 
@@ -265,7 +266,7 @@ func NewIncarnation() (uint64, error) {
 func (d *Dir) Leave() error {
 	d.raising.Lock()
 	defer d.raising.Unlock()
-	old := d.stamp.Load()
+	old := d.identity.Load()
 	if old == nil {
 		return errors.New("the data directory belongs to no member")
 	}
@@ -278,7 +279,7 @@ func (d *Dir) Leave() error {
 // reused. The identity file stays until the next member overwrites it. That makes the next member
 // join a cluster instead of bootstrapping a new one.
 func (d *Dir) Renew() error {
-	if s := d.stamp.Load(); s == nil || !s.Left {
+	if s := d.identity.Load(); s == nil || !s.Left {
 		return errors.New("the member of this data directory has not left its cluster")
 	}
 	for _, name := range own {
@@ -292,7 +293,7 @@ func (d *Dir) Renew() error {
 // Look reads a data directory's identity file without locking or changing the directory. It returns
 // nil if the directory or the file does not exist. It returns the same errors as Open, except that
 // it succeeds on a directory in use.
-func Look(path string) (*Stamp, error) {
+func Look(path string) (*Identity, error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -300,8 +301,8 @@ func Look(path string) (*Stamp, error) {
 		return nil, err
 	}
 	d := &Dir{path: path}
-	if err := d.readStamp(); err != nil {
+	if err := d.readIdentity(); err != nil {
 		return nil, err
 	}
-	return d.Stamp(), nil
+	return d.Identity(), nil
 }

@@ -16,14 +16,14 @@ func TestMemberIdentityIsWrittenOnceAndSurvivesReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.kvd")
 	d, err := Open(path)
 	require.NoError(t, err)
-	require.Nil(t, d.Stamp())
-	require.NoError(t, d.WriteStamp(Stamp{ClusterID: 0xcdf818194e3a8c32, MemberID: 0x8e9e05c52164694d, Name: "a"}))
-	require.Error(t, d.WriteStamp(Stamp{ClusterID: 1, MemberID: 2}), "a stamp is written once")
+	require.Nil(t, d.Identity())
+	require.NoError(t, d.WriteIdentity(Identity{ClusterID: 0xcdf818194e3a8c32, MemberID: 0x8e9e05c52164694d, Name: "a"}))
+	require.Error(t, d.WriteIdentity(Identity{ClusterID: 1, MemberID: 2}), "a stamp is written once")
 	require.NoError(t, d.Close())
 
 	d, err = Open(path)
 	require.NoError(t, err)
-	require.Equal(t, &Stamp{Format: Format, ClusterID: 0xcdf818194e3a8c32, MemberID: 0x8e9e05c52164694d, Name: "a"}, d.Stamp())
+	require.Equal(t, &Identity{Format: Format, ClusterID: 0xcdf818194e3a8c32, MemberID: 0x8e9e05c52164694d, Name: "a"}, d.Identity())
 	require.NoError(t, d.Close())
 }
 
@@ -34,10 +34,10 @@ func TestCompatibilityLevelIsPersistedAndNeverDecreases(t *testing.T) {
 	d, err := Open(path)
 	require.NoError(t, err)
 	require.Error(t, d.Raise(version.Level1), "nobody owns the directory yet")
-	require.NoError(t, d.WriteStamp(Stamp{ClusterID: 1, MemberID: 2, Name: "a"}))
+	require.NoError(t, d.WriteIdentity(Identity{ClusterID: 1, MemberID: 2, Name: "a"}))
 	format := func() (f float64, marked bool) {
 		t.Helper()
-		text, err := os.ReadFile(filepath.Join(path, stampName))
+		text, err := os.ReadFile(filepath.Join(path, identityName))
 		require.NoError(t, err)
 		fields := map[string]any{}
 		require.NoError(t, json.Unmarshal(text, &fields))
@@ -59,7 +59,7 @@ func TestCompatibilityLevelIsPersistedAndNeverDecreases(t *testing.T) {
 	d, err = Open(path)
 	require.NoError(t, err)
 	require.Equal(t, version.Level1, d.Level())
-	require.Equal(t, "a", d.Stamp().Name, "the rest of the stamp stays")
+	require.Equal(t, "a", d.Identity().Name, "the rest of the stamp stays")
 	require.NoError(t, d.Close())
 }
 
@@ -117,7 +117,7 @@ func TestOpenAcceptsAndKeepsUnrelatedFilesInDataDirectory(t *testing.T) {
 	d, err := Open(path)
 	require.NoError(t, err)
 	require.Equal(t, []string{".keep", ".profile", "README", "certs", "kvd-2026.log.gz", "kvd.log", "lost+found"}, d.Others())
-	require.NoError(t, d.WriteStamp(Stamp{ClusterID: 1, MemberID: 2}))
+	require.NoError(t, d.WriteIdentity(Identity{ClusterID: 1, MemberID: 2}))
 	require.NoError(t, d.Close())
 	d, err = Open(path)
 	require.NoError(t, err)
@@ -151,11 +151,11 @@ func TestRetriedRestoreKeepsUnrelatedFiles(t *testing.T) {
 
 func TestOpenAcceptsLeftoversOfCrashedFirstStart(t *testing.T) {
 	path := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(path, stampName+".tmp"), []byte("{"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(path, identityName+".tmp"), []byte("{"), 0o600))
 	require.NoError(t, os.MkdirAll(filepath.Join(path, certificatesName, "peer"), 0o700), "as --auto-tls leaves it")
 	d, err := Open(path)
 	require.NoError(t, err)
-	require.NoError(t, d.WriteStamp(Stamp{ClusterID: 1, MemberID: 2}))
+	require.NoError(t, d.WriteIdentity(Identity{ClusterID: 1, MemberID: 2}))
 	require.NoError(t, d.Close())
 }
 

@@ -42,7 +42,7 @@ var own = []string{"backup", "birth.pb", "placement", "raft", "runs.json", "shar
 // Owns reports whether a file or subdirectory with this name in a data directory belongs to kvd.
 func Owns(name string) bool {
 	switch name = strings.TrimSuffix(name, ".tmp"); name {
-	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, EventsName, TenantsName, etcdName:
+	case lockName, identityName, restoringName, certificatesName, BallastName, HeatName, SlowName, EventsName, TenantsName, etcdName:
 		return true
 	}
 	return slices.Contains(own, name)
@@ -77,7 +77,7 @@ func storeOf(name string) (store string, found bool) {
 // member or of another database. checkContents returns the names of unrelated files, which kvd
 // leaves alone, such as lost+found, a log file or the contents of a home directory.
 func checkContents(path string) (others []string, err error) {
-	if _, err := os.Lstat(filepath.Join(path, stampName)); err == nil {
+	if _, err := os.Lstat(filepath.Join(path, identityName)); err == nil {
 		// Reject a directory that has both kvd's and etcd's data. Otherwise an operator would
 		// eventually start the server whose data is outdated.
 		if info, err := os.Lstat(filepath.Join(path, etcdName)); err == nil && !isMarker(info.Mode()) {
@@ -99,7 +99,7 @@ func checkContents(path string) (others []string, err error) {
 		switch {
 		case slices.Contains(own, name), name == etcdName && isMarker(e.Type()):
 			return nil, fmt.Errorf("data directory %q contains member data (%q), but the file %s that identifies the member is "+
-				"missing: restore that file, or use a different data directory", path, name, stampName)
+				"missing: restore that file, or use a different data directory", path, name, identityName)
 		case foreign && store == "etcd":
 			return nil, fmt.Errorf("data directory %q contains an etcd member (%q), which kvd cannot open; "+
 				"convert it with --adopt-etcd, or use a new directory for kvd, and migrate the data with a snapshot or kvctl migrate", path, name)

@@ -10,20 +10,20 @@ import (
 
 func TestMemberIdentityIsReadWithoutCreatingOrLockingDirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d")
-	stamp, err := Look(path)
+	identity, err := Look(path)
 	require.NoError(t, err)
-	require.Nil(t, stamp)
+	require.Nil(t, identity)
 	require.NoDirExists(t, path)
 
 	dir, err := Open(path)
 	require.NoError(t, err)
 	defer dir.Close()
-	require.NoError(t, dir.WriteStamp(Stamp{ClusterID: 1, MemberID: 2, Name: "m1"}))
-	stamp, err = Look(path)
+	require.NoError(t, dir.WriteIdentity(Identity{ClusterID: 1, MemberID: 2, Name: "m1"}))
+	identity, err = Look(path)
 	require.NoError(t, err, "although it is in use")
-	require.Equal(t, "m1", stamp.Name)
+	require.Equal(t, "m1", identity.Name)
 
-	require.NoError(t, os.WriteFile(dir.Join(stampName), []byte("{}"), 0o600))
+	require.NoError(t, os.WriteFile(dir.Join(identityName), []byte("{}"), 0o600))
 	_, err = Look(path)
 	require.ErrorContains(t, err, "is not valid")
 }

@@ -15,7 +15,7 @@ func TestMarkerExistsFromLevel10On(t *testing.T) {
 	marker := filepath.Join(path, "member")
 	d, err := Open(path)
 	require.NoError(t, err)
-	require.NoError(t, d.WriteStamp(Stamp{ClusterID: 1, MemberID: 2, Level: version.Level9}))
+	require.NoError(t, d.WriteIdentity(Identity{ClusterID: 1, MemberID: 2, Level: version.Level9}))
 	require.NoFileExists(t, marker, "releases of level 9 reject a directory with the marker")
 	require.NoError(t, d.Raise(version.Level10))
 	require.FileExists(t, marker)

@@ -42,8 +42,8 @@ func BeginRestore(path string) (*Dir, error) {
 
 // EndRestore completes a restore: it durably writes the identity file and removes the restore
 // marker. A member can then start on the directory.
-func (d *Dir) EndRestore(s Stamp) error {
-	if err := d.WriteStamp(s); err != nil {
+func (d *Dir) EndRestore(s Identity) error {
+	if err := d.WriteIdentity(s); err != nil {
 		return err
 	}
 	if err := os.Remove(d.Join(restoringName)); err != nil {
@@ -64,7 +64,7 @@ func refuseUsed(path string) error {
 	restoring, foreign := false, ""
 	for _, e := range entries {
 		switch e.Name() {
-		case stampName:
+		case identityName:
 			return fmt.Errorf("data-dir %q not empty: it belongs to a member", path)
 		case restoringName:
 			restoring = true
@@ -82,7 +82,7 @@ func refuseUsed(path string) error {
 // clear writes the restore marker file, and removes the data that an interrupted restore left
 // behind.
 func (d *Dir) clear() error {
-	if err := durable.WriteFile(d.Join(restoringName), nil); err != nil {
+	if err := durable.WriteAtomically(d.Join(restoringName), nil); err != nil {
 		return err
 	}
 	entries, err := os.ReadDir(d.path)

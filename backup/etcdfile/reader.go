@@ -260,11 +260,12 @@ const countBytes = 64 << 20
 // countKeys returns the number of keys that exist at the last revision, and that revision. To bound
 // its memory, it sorts the keys' hashes, if necessary in the system's temporary directory.
 func (r *Reader) countKeys(ctx context.Context) (keys int, revision int64, err error) {
-	sorter := extsort.New(extsort.Options{Bytes: countBytes, Space: scratch.Dir(os.TempDir()), MemoryFallback: true})
+	sorter := extsort.New(extsort.Options{Bytes: countBytes, Space: scratch.ScratchDir(os.TempDir()), MemoryFallback: true})
 	defer func() { err = errors.Join(err, sorter.Close()) }()
 	if err := r.Rows(ctx, func(rev Revision, kv *KeyValue) error {
 		id, exists := sha256.Sum256(kv.Key), []byte{1}
-		if revision = rev.Main; rev.Tombstone {
+		revision = rev.Main
+		if rev.Tombstone {
 			exists = nil
 		}
 		return sorter.Add(id[:len(id)/2], exists)

@@ -39,7 +39,7 @@ prefix on purpose, add "literal: true" to the user.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			users, passwords, err := readUsers(path)
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			if len(users) == 0 {
 				output.Warnf(cmd, "%s lists no users, so nothing changes", path)
@@ -52,7 +52,7 @@ prefix on purpose, add "literal: true" to the user.`,
 			for _, user := range users {
 				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
 				hadPassword, _, _ := grants.HasPassword(ctx, client, user.Name) // fails for a new user
-				err := grants.Apply(ctx, client, cli.SelectedCluster(cmd), user, passwords[user.Name])
+				err := grants.ApplyGrants(ctx, client, cli.SelectedCluster(cmd), user, passwords[user.Name])
 				var others []string
 				if err == nil {
 					others, err = grants.OtherRoles(ctx, client, user.Name)
@@ -90,7 +90,7 @@ func readUsers(path string) (users []grants.User, passwords map[string]string, e
 	var file struct {
 		Users []grants.User `yaml:"users"`
 	}
-	text, err := yamlfile.Read(path, &file)
+	text, err := yamlfile.ReadYAML(path, &file)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -117,7 +117,7 @@ func readUsers(path string) (users []grants.User, passwords map[string]string, e
 			if !filepath.IsAbs(source) {
 				source = filepath.Join(filepath.Dir(path), source)
 			}
-			if passwords[user.Name], err = passwordfile.Read(source); err != nil {
+			if passwords[user.Name], err = passwordfile.ReadFile(source); err != nil {
 				return nil, nil, fmt.Errorf("the password of user %s: %w", user.Name, err)
 			}
 		}

@@ -43,7 +43,7 @@ func withValidity(cmd *cobra.Command, run func(args []string, validity time.Dura
 	days := cmd.Flags().Int("days", 365, "validity of the certificates")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if limit := int(pki.MaxValidity / day); *days < 1 || *days > limit {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit))
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit))
 		}
 		return run(args, time.Duration(*days)*day)
 	}
@@ -66,11 +66,11 @@ defaults to 2379, and the peer port is the next one.`,
 	cmd.Flags().StringSliceVar(&settings.SANs, "san", nil, "more hosts for the certificates: HOST for all client ports, or NAME=HOST for one member")
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		if strings.Contains(filepath.Base(args[0]), "=") || args[0] == "" {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod"))
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod"))
 		}
 		members, err := pki.ParseMembers(args[1:])
 		if err != nil {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		admin, name, err := newAdminContext(cmd, args[0])
 		if err != nil {
@@ -83,7 +83,7 @@ defaults to 2379, and the peer port is the next one.`,
 		fmt.Fprintf(cmd.OutOrStdout(), "Prepared the cluster in %s. Keep this directory private, and back it up.\n", d.Path)
 		showDeployment(cmd, d, members)
 		admin.Endpoints = d.Endpoints()
-		err = cli.EditContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *contexts.Editor) error { return e.Set(name, admin) })
+		err = cli.EditContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *contexts.ContextsEditor) error { return e.Set(name, admin) })
 		if err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: no context was saved: %v\n", err)
 			fmt.Fprintf(cmd.OutOrStdout(), "Then connect as root with: %s\n", connectionFlags(d, pki.Root))
@@ -143,7 +143,7 @@ func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
 			c := file.Contexts[name]
 			if c.Cert == cert && slices.Equal(slices.Sorted(slices.Values(c.Endpoints)), slices.Sorted(slices.Values(previous))) {
 				c.Endpoints = d.Endpoints()
-				set := func(e *contexts.Editor) error { return e.Set(name, c) }
+				set := func(e *contexts.ContextsEditor) error { return e.Set(name, c) }
 				err = errors.Join(err, cli.EditContexts(cmd, "Updated the endpoints of context "+name+".", set))
 			}
 		}
@@ -168,7 +168,7 @@ kvd.yaml in the directory. kvctl status warns about any that still differ.`,
 			err = errors.New("name exactly one member, such as m4=10.0.0.4")
 		}
 		if err != nil {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		d, err := pki.Open(args[0])
 		if err != nil {
@@ -281,7 +281,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 		user.Name = args[1]
 		granting := len(user.Read)+len(user.ReadWrite) > 0
 		if err := user.Check(); granting && err != nil {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		d, err := pki.Open(args[0])
 		if err != nil {
@@ -338,7 +338,7 @@ func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Director
 			return err
 		}
 	}
-	return grants.Add(ctx, client, suggest.Host, user, password)
+	return grants.AddGrants(ctx, client, suggest.HostCluster, user, password)
 }
 
 // initialPassword returns the password with which a JSON client's user is created. It returns an
@@ -375,7 +375,7 @@ func newCertRenewCommand() *cobra.Command {
 		}
 		out := cmd.OutOrStdout()
 		fmt.Fprintf(out, "Renewed the certificates of %s and %s until %s.\n",
-			output.Count(uint64(len(d.Members)), "member"), output.Count(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
+			output.FormatCount(uint64(len(d.Members)), "member"), output.FormatCount(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
 		if renewal.CAs {
 			fmt.Fprintln(out, "The CA certificates were extended too. Every member and client needs the new copy before the old one expires.")
 		}

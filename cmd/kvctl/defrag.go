@@ -34,27 +34,27 @@ compaction, so you can no longer undo to an earlier time. kvd frees disk space w
 		if err != nil {
 			return err
 		}
-		causes := reach.Each(cmd.Context(), *config, reach.Timeout(global))
+		causes := reach.ReachEach(cmd.Context(), *config, reach.ReachTimeout(global))
 		if err := cli.AddCredentials(config, global); err != nil {
 			return err
 		}
 		for i, endpoint := range config.Endpoints {
 			if causes[i] != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. (%v)\n", output.Key([]byte(endpoint)), causes[i])
+				fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. (%v)\n", output.FormatKey([]byte(endpoint)), causes[i])
 				continue
 			}
 			one := *config
 			one.Endpoints = []string{endpoint}
 			client, err := clientv3.New(one)
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadConnection, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadConnection, err)
 			}
 			causes[i] = defragment(cmd, client, endpoint, global.CommandTimeOut)
 			_ = client.Close() // the defragmentation's result is already known
 		}
 		if err := errors.Join(causes...); err != nil {
 			cmd.SilenceErrors = true // the errors were printed above; main still prints the members' advice
-			return exitcode.Wrap(cobrautl.ExitError, err)
+			return exitcode.WithExitCode(cobrautl.ExitError, err)
 		}
 		return nil
 	}

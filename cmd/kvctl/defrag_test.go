@@ -38,7 +38,7 @@ func TestDefragReportsServerErrorsWithExitCodeAndExplanation(t *testing.T) {
 
 	err = defrag("--user", "root:wrong")
 	require.ErrorIs(t, err, rpctypes.ErrAuthFailed)
-	require.Equal(t, cobrautl.ExitBadConnection, exitcode.Of(err))
+	require.Equal(t, cobrautl.ExitBadConnection, exitcode.ExitCodeOf(err))
 
 	_, errs, code := kvctlProcess(t, "", "defrag", "--endpoints", listener.Addr().String())
 	require.Equal(t, cobrautl.ExitError, code)

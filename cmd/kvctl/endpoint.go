@@ -37,18 +37,18 @@ func newEndpointCommand(global *command.GlobalFlags) *cobra.Command {
 			cmd.Run = nil
 			cmd.RunE = func(cmd *cobra.Command, _ []string) error { return endpointHealth(cmd, global) }
 		case "hashkv":
-			askEach(cmd, global, "Failed to get the hash of endpoint %s (%v)\n")
+			queryEach(cmd, global, "Failed to get the hash of endpoint %s (%v)\n")
 		case "status":
-			askEach(cmd, global, "Failed to get the status of endpoint %s (%v)\n")
+			queryEach(cmd, global, "Failed to get the status of endpoint %s (%v)\n")
 		}
 	}
 	return endpoint
 }
 
-// askEach wraps an etcdctl command that queries each endpoint in turn. The wrapper skips
+// queryEach wraps an etcdctl command that queries each endpoint in turn. The wrapper skips
 // unreachable endpoints, and reports each of them in the style of etcdctl's other failures. The
 // parameter complaint is the format string for that report.
-func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) {
+func queryEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) {
 	run := cmd.Run
 	cmd.Run = nil
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -57,12 +57,12 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 			return err
 		}
 		global.Endpoints = nil
-		for i, cause := range reach.Each(cmd.Context(), *config, reach.Timeout(global)) {
+		for i, cause := range reach.ReachEach(cmd.Context(), *config, reach.ReachTimeout(global)) {
 			if cause == nil {
 				global.Endpoints = append(global.Endpoints, config.Endpoints[i])
 				continue
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), complaint, output.Key([]byte(config.Endpoints[i])), cause)
+			fmt.Fprintf(cmd.ErrOrStderr(), complaint, output.FormatKey([]byte(config.Endpoints[i])), cause)
 		}
 		if cmd.Name() == "hashkv" {
 			cli.SetDefaultTimeout(cmd, global, hashTimeout)
@@ -77,7 +77,7 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 		run(cmd, args)
 		if len(global.Endpoints) < len(config.Endpoints) {
 			cmd.SilenceErrors = true // the errors were printed above
-			return exitcode.Wrap(cobrautl.ExitError, errors.New("some endpoints did not respond"))
+			return exitcode.WithExitCode(cobrautl.ExitError, errors.New("some endpoints did not respond"))
 		}
 		return nil
 	}
@@ -165,7 +165,7 @@ func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 func checkHealth(ctx context.Context, config clientv3.Config, global *command.GlobalFlags) string {
 	anonymous := config
 	anonymous.Username, anonymous.Password, anonymous.Token = "", "", ""
-	if err := reach.Each(ctx, anonymous, reach.Timeout(global))[0]; err != nil {
+	if err := reach.ReachEach(ctx, anonymous, reach.ReachTimeout(global))[0]; err != nil {
 		return err.Error()
 	}
 	client, err := clientv3.New(config)
@@ -222,6 +222,6 @@ func showHealth(cmd *cobra.Command, format string, all []health) error {
 		}
 		return table.Render()
 	default:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(format+" not supported as output format"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New(format+" not supported as output format"))
 	}
 }

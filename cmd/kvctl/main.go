@@ -10,5 +10,5 @@ import (
 func main() {
 	err := newRoot().Execute()
 	cli.PrintAdvice(os.Stderr, err)
-	os.Exit(exitcode.Of(err))
+	os.Exit(exitcode.ExitCodeOf(err))
 }

@@ -24,24 +24,24 @@ func (noShards) List(context.Context, *kvdpb.ShardListRequest) (*kvdpb.ShardList
 // given number of List calls, and no tenants afterwards.
 type leavingTenant struct {
 	kvdpb.UnimplementedTenantAdminServer
-	seat  *kvdpb.SeatStatus
-	calls atomic.Int64
+	tenantMember *kvdpb.SeatStatus
+	calls        atomic.Int64
 }
 
 func (l *leavingTenant) List(context.Context, *kvdpb.TenantListRequest) (*kvdpb.TenantListResponse, error) {
 	if l.calls.Add(-1) < 0 {
 		return &kvdpb.TenantListResponse{}, nil
 	}
-	seat := l.seat
+	tenantMember := l.tenantMember
 	if l.calls.Load() == 0 { // the host misses one report
-		seat = &kvdpb.SeatStatus{Host: seat.Host}
+		tenantMember = &kvdpb.SeatStatus{Host: tenantMember.Host}
 	}
-	return &kvdpb.TenantListResponse{Tenants: []*kvdpb.TenantStatus{{Seats: []*kvdpb.SeatStatus{seat}}}}, nil
+	return &kvdpb.TenantListResponse{Tenants: []*kvdpb.TenantStatus{{Seats: []*kvdpb.SeatStatus{tenantMember}}}}, nil
 }
 
 func TestMemberRemoveWaitsUntilTenantsHaveMovedOffMember(t *testing.T) {
 	remove := func(report *kvdpb.SeatReport, calls int64, timeout string) (note string, callsLeft int64) {
-		tenant := &leavingTenant{seat: &kvdpb.SeatStatus{Host: 0xabc, Report: report}}
+		tenant := &leavingTenant{tenantMember: &kvdpb.SeatStatus{Host: 0xabc, Report: report}}
 		tenant.calls.Store(calls)
 		endpoint := clitest.ServeAlso(t, noShards{}, func(s *grpc.Server) {
 			(&fakeCluster{}).register(s)

@@ -44,7 +44,7 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 		defer client.Close()
 		etcdctl := command.NewPrinter(global.OutputFormat, global.IsHex)
 		if etcdctl == nil {
-			return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
+			return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()

@@ -102,7 +102,7 @@ func shortfallWarning(s *kvdpb.StatusResponse, member uint64) string {
 	for _, m := range s.GetMembers() {
 		if m.MemberId == member && m.ShortfallBytes > 0 {
 			return fmt.Sprintf("Warning: about %s of this member's data fits on no other member. "+
-				"The data cannot move until you add a member or free up space.", output.Size(m.ShortfallBytes))
+				"The data cannot move until you add a member or free up space.", output.FormatSize(m.ShortfallBytes))
 		}
 	}
 	return ""
@@ -156,7 +156,7 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 			return ""
 		case err == nil:
 			note = fmt.Sprintf("member %x is still handing over %s and %s: %s",
-				member, output.Count(replicas, "shard replica"), output.Count(tenants, "tenant"), advice)
+				member, output.FormatCount(replicas, "shard replica"), output.FormatCount(tenants, "tenant"), advice)
 		case note == "" || ctx.Err() == nil: // the endpoint may be the removed member
 			return fmt.Sprintf("cannot check whether member %x is still handing over data: if it is running, %s", member, advice)
 		}
@@ -184,8 +184,8 @@ func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64, r
 		return 0, 0, err
 	}
 	for _, t := range list.GetTenants() {
-		for _, seat := range t.Seats {
-			if seat.Host == member && (running || seat.Report != nil) {
+		for _, tenantMember := range t.Seats {
+			if tenantMember.Host == member && (running || tenantMember.Report != nil) {
 				tenants++
 			}
 		}

@@ -33,7 +33,7 @@ type restartableCluster struct {
 func startRestartableCluster(t *testing.T) *restartableCluster {
 	c := &restartableCluster{t: t}
 	for i := range c.members {
-		c.dirs[i], c.peers[i], c.clients[i] = t.TempDir(), "http://"+loopback.Address(t), "http://"+loopback.Address(t)
+		c.dirs[i], c.peers[i], c.clients[i] = t.TempDir(), "http://"+loopback.LoopbackAddress(t), "http://"+loopback.LoopbackAddress(t)
 	}
 	t.Cleanup(func() { c.each([]int{0, 1, 2}, c.stop) })
 	c.each([]int{0, 1, 2}, c.start)

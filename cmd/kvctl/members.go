@@ -47,7 +47,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 					return err
 				}
 				if urls == "" {
-					return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("member peer urls not provided"))
+					return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("member peer urls not provided"))
 				}
 				response, err := client.MemberUpdate(ctx, id, strings.Split(urls, ","))
 				if err == nil {
@@ -79,7 +79,7 @@ func moveLeader(ctx context.Context, cmd *cobra.Command, client *clientv3.Client
 	if err != nil {
 		return err
 	}
-	for i, cause := range reach.Each(ctx, *config, global.DialTimeout) {
+	for i, cause := range reach.ReachEach(ctx, *config, global.DialTimeout) {
 		if cause != nil {
 			continue
 		}
@@ -94,7 +94,7 @@ func moveLeader(ctx context.Context, cmd *cobra.Command, client *clientv3.Client
 		}
 		return err
 	}
-	return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("no leader endpoint given at %v", config.Endpoints))
+	return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("no leader endpoint given at %v", config.Endpoints))
 }
 
 // acceptMemberName makes a command that takes a member ID accept a member name too.
@@ -110,15 +110,15 @@ func acceptMemberName(cmd *cobra.Command, global *command.GlobalFlags, act func(
 		defer client.Close()
 		if len(args) != 1 {
 			cmd.SilenceUsage = false
-			return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("%s requires exactly one member name or ID", cmd.Name()))
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%s requires exactly one member name or ID", cmd.Name()))
 		}
 		if command.NewPrinter(global.OutputFormat, global.IsHex) == nil {
-			return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
+			return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
 		}
 		cmd.SilenceUsage = true // later errors are not usage errors
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
-		id, err := parse.AnyMemberID(ctx, client, args[0])
+		id, err := parse.FindAnyMemberID(ctx, client, args[0])
 		if err != nil {
 			return err
 		}

@@ -26,9 +26,9 @@ func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 		if len(args) == 1 {
 			config, err := destinationConfig(cmd, args[0])
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
-			if err := reach.Any(cmd.Context(), *config, reach.Timeout(global)); err != nil {
+			if err := reach.ReachAny(cmd.Context(), *config, reach.ReachTimeout(global)); err != nil {
 				return fmt.Errorf("destination cluster: %w", err)
 			}
 		}

@@ -18,7 +18,7 @@ func newPutCommand() *cobra.Command {
 			return nil
 		}
 		cmd.SilenceUsage = true
-		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("put takes a key and a value: quote the value if it contains spaces"))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("put takes a key and a value: quote the value if it contains spaces"))
 	}
 	return put
 }

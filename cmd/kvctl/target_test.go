@@ -173,7 +173,7 @@ func forwardToTenant(stream kvdpb.TenantAdmin_ConnectServer, address string) err
 	}
 	conn, err := net.Dial("tcp", address)
 	if err == nil {
-		streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }, stream.Recv)
+		streamrelay.RelayStream(conn, func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }, stream.Recv)
 	}
 	return err
 }

@@ -26,7 +26,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 	txn.RunE = func(cmd *cobra.Command, args []string) error {
 		cmd.SilenceUsage = true
 		if len(args) > 0 {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("txn takes no arguments: it reads the transaction from standard input"))
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("txn takes no arguments: it reads the transaction from standard input"))
 		}
 		interactive, err := cmd.Flags().GetBool("interactive")
 		if err != nil {
@@ -47,10 +47,10 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 		}
 		var lines strings.Builder
 		if err := input.copyTo(&lines); err != nil {
-			return exitcode.Wrap(cobrautl.ExitInvalidInput, err)
+			return exitcode.WithExitCode(cobrautl.ExitInvalidInput, err)
 		}
 		if err := input.rest(); err != nil {
-			return exitcode.Wrap(cobrautl.ExitInvalidInput, err)
+			return exitcode.WithExitCode(cobrautl.ExitInvalidInput, err)
 		}
 		if err := cli.PrepareTarget(cmd, global); err != nil {
 			return err

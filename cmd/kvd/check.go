@@ -36,8 +36,8 @@ func (c *checkOptions) flags(set *flag.FlagSet) {
 	set.StringVar(&c.format, "write-out", "text", "")
 }
 
-// asksForCheck reports whether a command line requests a configuration check instead of a start.
-func asksForCheck(args []string) bool {
+// requestsCheck reports whether a command line requests a configuration check instead of a start.
+func requestsCheck(args []string) bool {
 	if len(args) > 0 && args[0] == checkCommand {
 		return true
 	}

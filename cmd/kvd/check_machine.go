@@ -68,7 +68,7 @@ func (r *checkReport) member(cfg *config.Config) {
 	if cfg.AdoptEtcd && r.adoption(cfg) {
 		return
 	}
-	stamp, err := datadir.Look(cfg.DataDir)
+	identity, err := datadir.Look(cfg.DataDir)
 	if err != nil {
 		r.wrong("data-dir", err)
 		return
@@ -80,25 +80,25 @@ func (r *checkReport) member(cfg *config.Config) {
 		r.wrong("data-dir", err)
 		return
 	}
-	if stamp != nil && !stamp.Left {
+	if identity != nil && !identity.Left {
 		r.means("member", "%s restarts as member %x of cluster %x with the data in %s; the --initial-* settings are ignored",
-			cfg.Name, uint64(stamp.MemberID), uint64(stamp.ClusterID), cfg.DataDir)
-		if stamp.Incarnation != 0 {
-			r.means("incarnation", "%016x", uint64(stamp.Incarnation))
+			cfg.Name, uint64(identity.MemberID), uint64(identity.ClusterID), cfg.DataDir)
+		if identity.Incarnation != 0 {
+			r.means("incarnation", "%016x", uint64(identity.Incarnation))
 		}
 		return
 	}
-	if stamp != nil || cfg.JoinsByItself() {
+	if identity != nil || cfg.JoinsByItself() {
 		r.means("member", "%s starts in %s and asks to join the cluster at %s", cfg.Name, cfg.DataDir, cfg.Join)
 		return
 	}
-	birth, err := cfg.Bootstrap(ctx)
+	bootstrap, err := cfg.Bootstrap(ctx)
 	if err != nil {
 		r.wrong("initial-cluster", err)
 		return
 	}
-	names := slices.Sorted(maps.Keys(birth.Members))
-	if birth.New {
+	names := slices.Sorted(maps.Keys(bootstrap.Members))
+	if bootstrap.New {
 		r.means("member", "%s starts in %s and bootstraps a new cluster of %d: %s",
 			cfg.Name, cfg.DataDir, len(names), strings.Join(names, ", "))
 		return
@@ -274,7 +274,7 @@ func (r *checkReport) access(cfg *config.Config) {
 		r.means("auth", "authentication is enabled before the member serves clients")
 	}
 	if cfg.RootPasswordFile != "" {
-		_, err := passwordfile.Read(cfg.RootPasswordFile)
+		_, err := passwordfile.ReadFile(cfg.RootPasswordFile)
 		r.wrong("auth-bootstrap-password-file", err)
 	}
 }

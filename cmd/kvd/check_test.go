@@ -143,7 +143,7 @@ func TestConfigCheckReportsMemberIdentityAndCertificateValidity(t *testing.T) {
 	dir, err := datadir.Open("d")
 	require.NoError(t, err)
 	defer dir.Close()
-	require.NoError(t, dir.WriteStamp(datadir.Stamp{ClusterID: 0xc, MemberID: 0xa, Name: "m1"}))
+	require.NoError(t, dir.WriteIdentity(datadir.Identity{ClusterID: 0xc, MemberID: 0xa, Name: "m1"}))
 	made, err := config.Parse([]string{
 		"--data-dir=d", "--auto-tls", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1",
 	}, nil)

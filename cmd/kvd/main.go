@@ -34,8 +34,8 @@ const (
 // before they kill a process.
 const stopTimeout = 20 * time.Second
 
-// brokenStopTimeout limits the shutdown after a fatal error, when parts of the member may hang.
-const brokenStopTimeout = 3 * time.Second
+// failedStopTimeout limits the shutdown after a fatal error, when parts of the member may hang.
+const failedStopTimeout = 3 * time.Second
 
 // member is a running cluster member, as started by package server.
 type member interface {
@@ -79,7 +79,7 @@ func run(p *invocation) int {
 	if len(p.args) > 0 && p.args[0] == "proxy" {
 		return runProxy(p)
 	}
-	if asksForCheck(p.args) {
+	if requestsCheck(p.args) {
 		return runCheck(p)
 	}
 	invocation, err := config.Parse(p.args, p.environ)
@@ -204,7 +204,7 @@ func serve(p *invocation, cfg *config.Config) int {
 		}
 		plainly(logger).Error("the member failed", zap.Error(err))
 		code = exitFailed
-		p.stopTimeout = min(p.stopTimeout, brokenStopTimeout)
+		p.stopTimeout = min(p.stopTimeout, failedStopTimeout)
 	}
 	notifySystemd(logger, "STOPPING=1")
 	return max(code, endWith(p, logger, asked, running.Close))
@@ -252,7 +252,7 @@ func printLast(stderr io.Writer, logger *zap.Logger, text string) {
 	}()
 	select {
 	case <-printed:
-	case <-time.After(brokenStopTimeout):
+	case <-time.After(failedStopTimeout):
 	}
 }
 

@@ -29,7 +29,7 @@ func prepareProcess(ctx context.Context, environ []string, cfg *config.Config) e
 		tuneGC(heapGrowth)
 		cfg.Logger.Info("configured the garbage collector", zap.Int("gogc", gcPercent))
 	}
-	total := pressure.Memory()
+	total := pressure.MemoryLimit()
 	if total > 0 {
 		fitStore(total, cfg)
 		growBlockCache(total, runtime.GOMAXPROCS(0), cfg)
@@ -38,7 +38,7 @@ func prepareProcess(ctx context.Context, environ []string, cfg *config.Config) e
 			heap.outside = cfg.BlockCacheBytes + cfg.MemtableBytes
 		}
 		heap.fit(total)
-		go heap.follow(ctx, pressure.Memory)
+		go heap.follow(ctx, pressure.MemoryLimit)
 	}
 	if cfg.MemoryLock {
 		if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE); err != nil {

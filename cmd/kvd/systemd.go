@@ -33,7 +33,7 @@ func announceReady(logger *zap.Logger, running member) (stop func()) {
 	go func() {
 		defer close(done)
 		ready := "READY=1"
-		for delay := backoff.New(readyPollFirst, readyPollMax); ; {
+		for delay := backoff.NewBackoff(readyPollFirst, readyPollMax); ; {
 			missing := running.CaughtUp()
 			if missing == nil {
 				notifySystemd(logger, ready)

@@ -83,7 +83,7 @@ var errStreamOutdated = status.Error(codes.Unavailable, "kvd: users or roles cha
 // StreamKV returns errStreamOutdated instead.
 func (c *Control) StreamKV(ctx context.Context, req *pb.RangeRequest, read RangeReader, send func(*pb.RangeResponse) error) error {
 	return c.RunKV(ctx, req, func(ctx context.Context) error {
-		bill, err := c.Limit(ctx, req, 0, limit.Patience)
+		bill, err := c.Limit(ctx, req, 0, limit.QueueTimeout)
 		if err != nil {
 			return err
 		}

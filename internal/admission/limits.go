@@ -47,7 +47,7 @@ func (c *Control) Limit(ctx context.Context, req proto.Message, size int, timeou
 // AwaitTraffic waits until the tenant's traffic limit admits a request. size is the memory that the
 // request occupies while it waits.
 func (c *Control) AwaitTraffic(ctx context.Context, size int) error {
-	return c.Tenant.clientError(ctx, Traffic, c.admit(ctx, Traffic, c.Traffic(0), size, limit.Patience))
+	return c.Tenant.clientError(ctx, Traffic, c.admit(ctx, Traffic, c.Traffic(0), size, limit.QueueTimeout))
 }
 
 // Pace waits until the tenant's traffic limit admits a stream message, and counts the given bytes
@@ -55,7 +55,7 @@ func (c *Control) AwaitTraffic(ctx context.Context, size int) error {
 func (c *Control) Pace(ctx context.Context, bytes int) error {
 	for {
 		err := c.admit(ctx, Traffic, c.Traffic(bytes), 0, time.Hour)
-		if err == nil || !timeutil.Sleep(ctx, limit.Patience) { // otherwise the queue was full
+		if err == nil || !timeutil.Sleep(ctx, limit.QueueTimeout) { // otherwise the queue was full
 			return c.Tenant.clientError(ctx, Traffic, err)
 		}
 	}

@@ -101,14 +101,16 @@ func (f *flight) large() { f.small.Store(false) }
 // succeeded, because a failure has many possible causes besides load from other tenants.
 func (f *flight) end(succeeded bool) {
 	t := f.tenant
-	if t.inFlight.Add(-1); f.crowded {
+	t.inFlight.Add(-1)
+	if f.crowded {
 		t.host.crowded.Add(-1)
 	}
 	if !f.small.Load() {
 		return
 	}
 	now, fastest := t.host.now(), f.fastest
-	if t.lastActive.Store(int64(now)); !succeeded || !f.timed {
+	t.lastActive.Store(int64(now))
+	if !succeeded || !f.timed {
 		return
 	}
 	// Concurrent requests may lose an update of the estimate, which does no harm.

@@ -28,7 +28,7 @@ type Request struct {
 	// Body and Response are the memory reservations for the request and for its response. Turn is
 	// the request's concurrency slot. Each may be nil. A caller that takes ownership of one of them
 	// sets the field to nil.
-	Body, Response *memlimit.Answer
+	Body, Response *memlimit.Reservation
 	Turn           *Turn
 	// Throttled is how long the request has been delayed by rate limits, or because its tenant had
 	// too many small requests in progress.
@@ -55,7 +55,8 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use memlimit.Use) err
 	} else if err := r.Memory.Sessions.Charge(bytes, use); err != nil {
 		return err
 	}
-	if r.charged += bytes; r.Short && use == memlimit.ForCall {
+	r.charged += bytes
+	if r.Short && use == memlimit.ForCall {
 		r.forCall += bytes
 		r.Memory.Sessions.MarkCalls(bytes)
 	}
@@ -95,7 +96,7 @@ func (r *Request) AwaitUnread(ctx context.Context) error {
 	return err
 }
 
-func (r *Request) reserve(ctx context.Context, s Stage, from *memlimit.Share, flow *memlimit.Flow, bytes int64, holder Holder) (*memlimit.Answer, error) {
+func (r *Request) reserve(ctx context.Context, s Stage, from *memlimit.Share, flow *memlimit.Flow, bytes int64, holder Holder) (*memlimit.Reservation, error) {
 	a, ok := from.Reserve(bytes, flow)
 	if ok {
 		return a, nil
@@ -154,8 +155,9 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 	var bill limit.Bill
 	if !r.Limiter.None() {
 		began := time.Now()
-		bill, err = r.Limit(ctx, m, size, limit.Patience)
-		if r.Throttled += time.Since(began); err != nil {
+		bill, err = r.Limit(ctx, m, size, limit.QueueTimeout)
+		r.Throttled += time.Since(began)
+		if err != nil {
 			return err
 		}
 	}
@@ -229,7 +231,8 @@ func (r *Request) attempt(ctx context.Context, m proto.Message, size int, run fu
 		// The response is large, so a read needs a concurrency slot. Count the response's size now,
 		// because some data is not counted while it is read: a single value, or a response from
 		// another member.
-		if r.flight.large(); !mayWrite(m) {
+		r.flight.large()
+		if !mayWrite(m) {
 			if read == nil {
 				read = r.newReading(m, size)
 			}
@@ -253,7 +256,7 @@ func (r *Request) attempt(ctx context.Context, m proto.Message, size int, run fu
 	return responseSize, err
 }
 
-func (r *Request) newResponse(m proto.Message) *memlimit.Answer {
+func (r *Request) newResponse(m proto.Message) *memlimit.Reservation {
 	a := r.Responses.Copies(max(r.Copies, 1))
 	a.Urgent = r.Tenant != nil && mayWrite(m)
 	return a
@@ -269,7 +272,8 @@ func (r *Request) newReading(m proto.Message, size int) *reading {
 // again. If the attempt failed for lack of memory, prepareRetry first waits for memory.
 func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 	failed := r.Response
-	if r.Response = nil; failed != nil && failed.Lacked(cause) {
+	r.Response = nil
+	if failed != nil && failed.Lacked(cause) {
 		// Wait without the usual timeout. A response that fits into the memory budget is never
 		// rejected, however long the responses ahead of it take.
 		defer r.Tenant.countWait(ResponseMemory, time.Now())()
@@ -292,7 +296,7 @@ func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 type reading struct {
 	flight *flight
 	// memory is the memory reservation of the response. It may be nil, as for a forwarded request.
-	memory *memlimit.Answer
+	memory *memlimit.Reservation
 	// stage is the queue from which the request gets a concurrency slot if it turns out to be
 	// large. cost is how much the request counts toward that queue's limit.
 	stage Stage

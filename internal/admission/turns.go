@@ -217,7 +217,8 @@ func (turn *Turn) release(completed bool) {
 func (turn *Turn) dequeueLocked() {
 	t, q := turn.tenant, &turn.tenant.host.queues[turn.stage]
 	t.queued--
-	if t.waiting[turn.stage].Remove(turn.place); t.waiting[turn.stage].Len() == 0 {
+	t.waiting[turn.stage].Remove(turn.place)
+	if t.waiting[turn.stage].Len() == 0 {
 		q.rotation = slices.DeleteFunc(q.rotation, func(other *Tenant) bool { return other == t })
 	}
 }

@@ -33,7 +33,7 @@ type machine struct {
 	*Host
 	t         *testing.T
 	ctx       context.Context
-	responses *memlimit.Room
+	responses *memlimit.Capacity
 	pools     *memlimit.Pools
 	clients   sync.WaitGroup
 	running   atomic.Int64
@@ -104,7 +104,8 @@ func (m *machine) send(c *Control, req proto.Message, latencies ...time.Duration
 
 func (m *machine) small(c *Control) time.Duration {
 	took, _ := execute(m.ctx, c, put, 10, memlimit.Size{}, func() {
-		if timeutil.Sleep(m.ctx, time.Millisecond); m.running.Load() >= cpus {
+		timeutil.Sleep(m.ctx, time.Millisecond)
+		if m.running.Load() >= cpus {
 			timeutil.Sleep(m.ctx, 30*time.Millisecond)
 		}
 	})

@@ -44,7 +44,7 @@ func ConnectQuietly(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.
 	}
 	client, err := clientv3.New(*config)
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadConnection, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadConnection, err)
 	}
 	return client, nil
 }
@@ -56,7 +56,7 @@ func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.C
 	if err != nil {
 		return nil, err
 	}
-	if err := reach.Any(cmd.Context(), *config, reach.Timeout(global)); err != nil {
+	if err := reach.ReachAny(cmd.Context(), *config, reach.ReachTimeout(global)); err != nil {
 		return nil, err
 	}
 	return config, AddCredentials(config, global)
@@ -66,11 +66,11 @@ func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.C
 func AddCredentials(config *clientv3.Config, global *command.GlobalFlags) error {
 	auth, err := identity(global)
 	if err != nil {
-		return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	if auth != nil {
 		config.Username, config.Password, config.Token = auth.Username, auth.Password, auth.Token
-		relogin.Use(config)
+		relogin.UseRelogin(config)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func configFromFlags(global *command.GlobalFlags) (*clientv3.Config, error) {
 		return nil, err
 	}
 	if len(endpoints) == 0 {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("no endpoints specified: set --endpoints"))
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("no endpoints specified: set --endpoints"))
 	}
 	secure := &clientv3.SecureConfig{
 		Cert: global.TLS.CertFile, Key: global.TLS.KeyFile, Cacert: global.TLS.TrustedCAFile,
@@ -107,7 +107,7 @@ func configFromFlags(global *command.GlobalFlags) (*clientv3.Config, error) {
 		Secure: secure,
 	}, zap.NewNop())
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	config.Logger = zap.NewNop() // the command reports the error itself
 	return config, nil
@@ -216,6 +216,6 @@ func WithFormat(cmd *cobra.Command, global *command.GlobalFlags, work func(ctx c
 		case "simple", "table", "json":
 			return work(ctx, client, global.OutputFormat == "json")
 		}
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 	})
 }

@@ -42,7 +42,7 @@ a context only if --context names it and it lists those endpoints.`,
 				if args[0] == "" {
 					return errors.New("the context name is empty: to use no context, run kvctl context unset")
 				}
-				err := EditContexts(cmd, "The current context is "+args[0]+".", func(e *contexts.Editor) error {
+				err := EditContexts(cmd, "The current context is "+args[0]+".", func(e *contexts.ContextsEditor) error {
 					if e.HasEmptyTenant(args[0]) {
 						return errEmptyTenant(args[0])
 					}
@@ -57,13 +57,13 @@ a context only if --context names it and it lists those endpoints.`,
 		&cobra.Command{
 			Use: "unset", Short: "Stops using the current context", Args: cobra.NoArgs,
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return EditContexts(cmd, "No context is current.", func(e *contexts.Editor) error { return e.Use("") })
+				return EditContexts(cmd, "No context is current.", func(e *contexts.ContextsEditor) error { return e.Use("") })
 			},
 		},
 		&cobra.Command{
 			Use: "delete <name>", Short: "Deletes a context, but not the files that it names", Args: cobra.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return EditContexts(cmd, "Deleted context "+args[0]+".", func(e *contexts.Editor) error { return e.Delete(args[0]) })
+				return EditContexts(cmd, "Deleted context "+args[0]+".", func(e *contexts.ContextsEditor) error { return e.Delete(args[0]) })
 			},
 		},
 	)
@@ -72,10 +72,10 @@ a context only if --context names it and it lists those endpoints.`,
 
 // EditContexts applies a change to the contexts file. If that succeeds, it prints the given
 // message.
-func EditContexts(cmd *cobra.Command, done string, change func(*contexts.Editor) error) error {
+func EditContexts(cmd *cobra.Command, done string, change func(*contexts.ContextsEditor) error) error {
 	path, err := contextsPath(cmd)
 	if err == nil {
-		err = contexts.Edit(path, change)
+		err = contexts.EditContextsFile(path, change)
 	}
 	if err == nil {
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), done)
@@ -84,12 +84,12 @@ func EditContexts(cmd *cobra.Command, done string, change func(*contexts.Editor)
 }
 
 // LoadContexts reads the contexts file, which need not exist.
-func LoadContexts(cmd *cobra.Command) (*contexts.File, error) {
+func LoadContexts(cmd *cobra.Command) (*contexts.ContextsFile, error) {
 	path, err := contextsPath(cmd)
 	if err != nil {
 		return nil, err
 	}
-	file, err := contexts.Load(path)
+	file, err := contexts.LoadContextsFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return file, nil
 	}
@@ -128,7 +128,7 @@ func setContext(cmd *cobra.Command, args []string) error {
 	if typed("password") || typed("auth-jwt-token") {
 		return errors.New("a context stores no password or token: use --password-file")
 	}
-	return EditContexts(cmd, "Saved context "+name+".", func(e *contexts.Editor) (err error) {
+	return EditContexts(cmd, "Saved context "+name+".", func(e *contexts.ContextsEditor) (err error) {
 		c := e.Contexts[name]
 		if list, _ := globalSetting(cmd, "endpoints"); typed("endpoints") {
 			c.Endpoints = contexts.SplitEndpoints(list)
@@ -187,7 +187,7 @@ func contextsPath(cmd *cobra.Command) (string, error) {
 	if path, _ := globalSetting(cmd, contextsFileFlag); path != "" {
 		return path, nil
 	}
-	return contexts.DefaultPath()
+	return contexts.DefaultContextsPath()
 }
 
 // selectedContext is the context that applies to a command. The zero value means none.
@@ -223,7 +223,7 @@ func selectContext(cmd *cobra.Command) (selectedContext, error) {
 	} else if err != nil {
 		return selectedContext{tenantUnknown: true}, fmt.Errorf("cannot read the contexts: %w", err)
 	}
-	file, err := contexts.Load(path)
+	file, err := contexts.LoadContextsFile(path)
 	if !named {
 		name = file.Current
 	}
@@ -312,7 +312,7 @@ func applyPasswordFile(cmd *cobra.Command, global *command.GlobalFlags) (err err
 	if path == "" || global.User == "" || global.Password != "" || strings.Contains(global.User, ":") {
 		return nil
 	}
-	if global.Password, err = passwordfile.Read(path); err != nil {
+	if global.Password, err = passwordfile.ReadFile(path); err != nil {
 		return fmt.Errorf("--%s: %w", passwordFileFlag, err)
 	}
 	return nil

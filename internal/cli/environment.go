@@ -76,7 +76,7 @@ func hideFromEtcdctl(flag string) error {
 // exportTenant passes the flags that select a tenant to any kvctl that `kvctl lock` or
 // `kvctl watch` starts, which would otherwise act on the host cluster.
 func exportTenant(cmd *cobra.Command) error {
-	if name := CommandName(cmd); SelectedCluster(cmd) == suggest.Host || name != "lock" && name != "watch" {
+	if name := CommandName(cmd); SelectedCluster(cmd) == suggest.HostCluster || name != "lock" && name != "watch" {
 		return nil
 	}
 	for _, name := range []string{TenantFlag, ContextFlag, contextsFileFlag} {

@@ -36,16 +36,16 @@ func ExplainError(err error) error {
 	}
 	message := strings.Join(lines, "\n")
 	if IsTimeout(answered.Err()) {
-		return exitcode.Wrap(cobrautl.ExitBadConnection, timeoutError{errors.New(message)})
+		return exitcode.WithExitCode(cobrautl.ExitBadConnection, timeoutError{errors.New(message)})
 	}
 	switch answered.Code() {
 	case codes.Unimplemented:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New(
 			"the server does not support this command: it is not kvd, or runs an older release"))
 	case codes.Unavailable:
-		return exitcode.Wrap(cobrautl.ExitBadConnection, errors.New(message))
+		return exitcode.WithExitCode(cobrautl.ExitBadConnection, errors.New(message))
 	case codes.InvalidArgument:
-		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(message))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New(message))
 	default:
 		return errors.New(message)
 	}
@@ -54,7 +54,7 @@ func ExplainError(err error) error {
 // ExplainTenantError replaces the error of an endpoint that does not support tenants.
 func ExplainTenantError(err error) error {
 	if status.Code(err) == codes.Unimplemented {
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint does not support tenants: it is itself a tenant, an older kvd, or etcd"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("the endpoint does not support tenants: it is itself a tenant, an older kvd, or etcd"))
 	}
 	return err
 }

@@ -68,10 +68,10 @@ func PrepareTarget(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	if Relayed(global) {
 		if CommandName(cmd) == "check datascale" {
-			return exitcode.Wrap(cobrautl.ExitError, fmt.Errorf(
+			return exitcode.WithExitCode(cobrautl.ExitError, fmt.Errorf(
 				"check datascale cannot run in tenant %s, because it measures the memory of a whole member: select no tenant", SelectedCluster(cmd)))
 		}
 		return nil // --tenant has already checked that the tenant is reachable
 	}
-	return reach.Any(cmd.Context(), *config, reach.Timeout(global))
+	return reach.ReachAny(cmd.Context(), *config, reach.ReachTimeout(global))
 }

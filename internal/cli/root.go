@@ -34,7 +34,7 @@ func NewRoot() (*cobra.Command, *command.GlobalFlags) {
 			// The command line has been parsed, so do not print the usage text for later errors.
 			cmd.SilenceUsage = true
 			if err := resolveTarget(cmd, global); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			suggestContextOnTLSFailure(cmd)
 			return nil
@@ -57,7 +57,7 @@ func NewRoot() (*cobra.Command, *command.GlobalFlags) {
 func RejectUnknownSubcommands(cmd *cobra.Command) *cobra.Command {
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("unknown %s command %q", cmd.Name(), args[0]))
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("unknown %s command %q", cmd.Name(), args[0]))
 		}
 		return nil
 	}

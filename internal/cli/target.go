@@ -85,12 +85,12 @@ func HasTarget(cmd *cobra.Command) bool { return scopeOf(cmd) != noScope }
 // CommandName returns a command's path without the program's name, such as "backup list".
 func CommandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), Name+" ") }
 
-// SelectedCluster returns the selected tenant, or suggest.Host if there is none.
+// SelectedCluster returns the selected tenant, or suggest.HostCluster if there is none.
 func SelectedCluster(cmd *cobra.Command) suggest.Cluster {
 	if flag := cmd.Flag(TenantFlag); flag != nil {
 		return suggest.Cluster(flag.Value.String())
 	}
-	return suggest.Host
+	return suggest.HostCluster
 }
 
 // resolveTarget determines the command's target from the flags, the environment and the context, in
@@ -292,7 +292,7 @@ func checkUnusedTenant(cmd *cobra.Command, tenant tenantChoice) error {
 		return errHostOnly(cmd, tenant, "would grant access to the host cluster's keys (for the tenant, use kvctl cert add-tenant and "+
 			suggest.Cluster(tenant.name).Command("auth apply")+")")
 	case name == "snapshot restore":
-		return errHostOnly(cmd, tenant, "writes the data directory of a whole member (for the tenant, use "+suggest.Host.Command("tenant restore")+")")
+		return errHostOnly(cmd, tenant, "writes the data directory of a whole member (for the tenant, use "+suggest.HostCluster.Command("tenant restore")+")")
 	case strings.HasPrefix(name, "adopt"):
 		return errHostOnly(cmd, tenant, "changes the data directory of a whole member")
 	}

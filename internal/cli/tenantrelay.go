@@ -54,7 +54,7 @@ func EnterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 		return nil
 	}
 	if !canIdentifyPeer {
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("--tenant requires Linux: pass the tenant's own URLs to --endpoints instead"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("--tenant requires Linux: pass the tenant's own URLs to --endpoints instead"))
 	}
 	config, err := reachedConfig(cmd, global)
 	if err != nil {
@@ -158,10 +158,10 @@ func (r *relay) connect(ctx context.Context, client *clientv3.Client) (tenantStr
 func (r *relay) try(ctx context.Context, global *command.GlobalFlags) (inside bool, err error) {
 	client, err := clientv3.New(r.config)
 	if err != nil {
-		return false, exitcode.Wrap(cobrautl.ExitBadConnection, err)
+		return false, exitcode.WithExitCode(cobrautl.ExitBadConnection, err)
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, reach.Timeout(global))
+	ctx, cancel := context.WithTimeout(ctx, reach.ReachTimeout(global))
 	defer cancel()
 	if _, err = r.connect(ctx, client); status.Code(err) == codes.Unimplemented {
 		var header metadata.MD // stays empty if the call fails
@@ -193,7 +193,7 @@ func (r *relay) serve(listener net.Listener) {
 			ctx, cancel := context.WithCancel(context.Background())
 			defer cancel()
 			if stream, err := r.connect(ctx, client); err == nil {
-				streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
+				streamrelay.RelayStream(conn, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
 			}
 		}()
 	}

@@ -6,7 +6,7 @@
 // (mvcc/generation.go, mvcc/engine.go):
 //
 //	mvcc.rewriteCheckFS   verifies a blob file before Pebble rewrites it
-//	inventory.FS          records the files that the database needs, and checks their sizes
+//	inventory.Inventory          records the files that the database needs, and checks their sizes
 //	mvcc.storeFS          fails the store if its directory is missing, and tracks its open files
 //	mvcc.buildFS          defers the syncs in a directory that is under construction
 //	bufferedfs            writes tables and blob files in large chunks
@@ -19,7 +19,7 @@
 //	Pebble's health check logs slow operations
 //	retryfs.splitFS       selects the disk, if the write-ahead log has its own
 //
-// Both continue with retryfs.New, and end at the operating system:
+// Both continue with retryfs.NewRetrying, and end at the operating system:
 //
 //	retryfs.fullFS        decides whether a write waits for disk space or fails
 //	Pebble's OnDiskFull   retries a write that found the disk full

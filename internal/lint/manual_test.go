@@ -115,7 +115,8 @@ func TestTroubleshootingGuideQuotesOnlyMessagesThatExistInCode(t *testing.T) {
 				continue
 			}
 			for part := range strings.SplitSeq(match[1], "...") {
-				if checked++; !strings.Contains(messages.String(), strings.TrimSpace(part)) {
+				checked++
+				if !strings.Contains(messages.String(), strings.TrimSpace(part)) {
 					t.Errorf("docs/troubleshooting.md quotes %q, which no message contains", part)
 				}
 			}

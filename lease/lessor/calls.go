@@ -386,7 +386,7 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 		return err
 	}
 	g, err := s.env.Confirmed(ctx)
-	if err == nil && g.Stamp.AuthVersion != c.Auth {
+	if err == nil && g.Reading.AuthVersion != c.Auth {
 		err = ownership.ErrOldAuth
 	}
 	if err != nil {

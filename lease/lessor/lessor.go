@@ -377,7 +377,7 @@ func (s *Lessor) expire(leases []*lease) {
 	s.env.Confirm(ctx, func(g ownership.Grant, err error) {
 		cancel()
 		for _, l := range leases {
-			if err != nil || g.Stamp.Standby() {
+			if err != nil || g.Reading.Standby() {
 				s.resume(l)
 				continue
 			}

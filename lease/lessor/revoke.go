@@ -173,7 +173,8 @@ func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 	s := r.s
 	// A timeout would only replace a slow deletion with a more expensive one.
 	deleted, err := s.env.Records.DeleteKeys(s.env.Ctx, record, func() bool { return s.find(record.Id) == r.l })
-	if <-r.done; r.err != nil {
+	<-r.done
+	if r.err != nil {
 		// This replica is losing its ownership of the shard. If the lease was marked as being
 		// revoked, the next owner completes the revocation.
 		return

@@ -50,4 +50,4 @@ func (e *Engine) MakeBreakerMonotonic(address string) {
 
 type monotonicClock struct{ clock.Clock }
 
-func (monotonicClock) Now() time.Time { return time.Unix(0, monotime.Now()) }
+func (monotonicClock) Now() time.Time { return time.Unix(0, monotime.MonoNow()) }

@@ -97,7 +97,7 @@ func AdaptFlag(path, host string, stepWorkers uint64) error {
 	if err != nil {
 		return fmt.Errorf("encoding the flag file: %w", err)
 	}
-	return durable.WriteFile(path, append(flagSum(data), data...))
+	return durable.WriteAtomically(path, append(flagSum(data), data...))
 }
 
 // flagSum is the checksum of Dragonboat's flag files: the second half of an MD5.

@@ -64,7 +64,8 @@ func (q *Queue) find(node reflect.Value, name string) (err error) {
 		return v
 	}
 	mu, fillsLeft, length, filled := part("mu"), part("leftInWrite"), part("size"), part("idx")
-	if q.left, q.right = part("left"), part("right"); err != nil {
+	q.left, q.right = part("left"), part("right")
+	if err != nil {
 		return err
 	}
 	q.mu, q.fillsLeft = mu.Addr().Interface().(*sync.Mutex), fillsLeft.Addr().Interface().(*bool)
@@ -120,7 +121,8 @@ func (q *Queue) resizeLocked(length uint64) {
 	reflect.Copy(next, filling.Slice(0, int(*q.filled)))
 	filling.Set(next)
 	other.Set(reflect.MakeSlice(other.Type(), int(length), int(length)))
-	if *q.length = length; q.read != nil {
+	*q.length = length
+	if q.read != nil {
 		*q.read = 0
 	}
 }

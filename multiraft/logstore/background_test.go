@@ -126,7 +126,7 @@ func TestOnlyNewEntriesOfALeaderMayBeSyncedInBackground(t *testing.T) {
 				defer close(saved)
 				l.save(updates...)
 			}()
-			require.Eventually(t, func() bool { return l.commits.Stands() > 0 }, time.Minute, time.Millisecond)
+			require.Eventually(t, func() bool { return l.commits.Stalled() > 0 }, time.Minute, time.Millisecond)
 			require.False(t, l.holds(5), "a synchronous write needs no withheld acknowledgements")
 			select {
 			case <-saved:

@@ -34,7 +34,7 @@ func (s *Store) Erase(ctx context.Context) error {
 	if err := s.eraseWriteAheadLogs(ctx); err != nil {
 		return fmt.Errorf("replace write-ahead logs: %w", err)
 	}
-	err := pebbleerase.Tables(s.db, pebble.DefaultComparer, func() error {
+	err := pebbleerase.EraseDeletedRows(s.db, pebble.DefaultComparer, func() error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

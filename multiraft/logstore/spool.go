@@ -199,7 +199,8 @@ func (p *spool) turnLocked() error {
 
 func (p *spool) closeLocked() error {
 	out := p.mu.out
-	if p.mu.current, p.mu.out = nil, nil; out == nil {
+	p.mu.current, p.mu.out = nil, nil
+	if out == nil {
 		return nil
 	}
 	return out.Close()

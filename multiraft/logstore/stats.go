@@ -21,7 +21,7 @@ type Stats struct {
 
 // Stands returns how long the store has been stalled: writes are in progress, and none has finished
 // in that time.
-func (s *Store) Stands() time.Duration { return s.commits.Stands() }
+func (s *Store) Stands() time.Duration { return s.commits.Stalled() }
 
 // The histogram buckets match etcd's metrics for its write-ahead log.
 const (

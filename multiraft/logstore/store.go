@@ -101,7 +101,7 @@ type Store struct {
 	delay  pressure.DiskDelay
 	// commits tracks the Pebble batch commits that are in progress, so that a stalled disk can be
 	// detected.
-	commits progress.Work
+	commits progress.Progress
 	syncer  syncer
 	// watch is the handle of Pebble's disk health checks. Closing it stops those checks.
 	watch    io.Closer
@@ -176,7 +176,7 @@ func Open(opts Options) (*Store, error) {
 		opts.MemtableBytes = MemtableBytes
 	}
 	s := &Store{opts: opts, cache: pebble.NewCache(memtables*opts.MemtableBytes + blockBytes), busy: newBusyNotifier(opts.Busy),
-		writes: histogram.New(lowestWrite, writeBuckets)}
+		writes: histogram.NewHistogram(lowestWrite, writeBuckets)}
 	s.syncer.s = s
 	s.mu.replicas = make(map[raftio.NodeInfo]*replica)
 	if s.opts.FS == nil {
@@ -191,7 +191,7 @@ func Open(opts Options) (*Store, error) {
 	s.opts.FS, s.watch = vfs.WithDiskHealthChecks(s.opts.FS, slowDisk, nil, func(i vfs.DiskSlowInfo) {
 		s.opts.Logger.Warn("the disk of the raft log is slow", zap.Stringer("operation", i.OpType), zap.Duration("since", i.Duration))
 	})
-	s.opts.FS = &notingFS{FS: bufferedfs.New(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
+	s.opts.FS = &notingFS{FS: bufferedfs.NewBuffered(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
 	s.failStop = &failStopFS{FS: s.opts.FS}
 	o := s.pebbleOptions()
 	if opts.OpenTables > 0 {
@@ -218,7 +218,7 @@ func Open(opts Options) (*Store, error) {
 	if err := s.openFiled(cmp.Or(opts.WALDir, opts.Dir)); err != nil {
 		return nil, errors.Join(err, s.lineage.close(), s.close())
 	}
-	stop := func(err error) { process.End(s.opts.Logger, s.opts.Fatal, err) }
+	stop := func(err error) { process.ExitProcess(s.opts.Logger, s.opts.Fatal, err) }
 	s.failStop.stop.Store(&stop)
 	return s, nil
 }
@@ -455,7 +455,7 @@ func (l *pebbleLogger) Errorf(format string, args ...any) {
 
 // Fatalf exits the process, because Pebble requires that it does not return.
 func (l *pebbleLogger) Fatalf(format string, args ...any) {
-	process.End(l.s.opts.Logger, l.s.opts.Fatal, fmt.Errorf("logstore: "+format, args...))
+	process.ExitProcess(l.s.opts.Logger, l.s.opts.Fatal, fmt.Errorf("logstore: "+format, args...))
 }
 
 // Flush writes the memtables to tables and starts a new write-ahead log. Afterward, the store no

@@ -97,7 +97,7 @@ func (y *syncer) await(lineage, worker uint64) error {
 // throttle blocks a step worker while the disk is too far behind.
 func (y *syncer) throttle(worker uint64) error {
 	y.mu.Lock()
-	behind := len(y.mu.queue) >= maxQueuedWrites || y.s.commits.Stands() >= maxSyncStall
+	behind := len(y.mu.queue) >= maxQueuedWrites || y.s.commits.Stalled() >= maxSyncStall
 	y.mu.Unlock()
 	if !behind {
 		return nil
@@ -117,7 +117,7 @@ func (y *syncer) run() {
 			case w.done != nil:
 				w.done <- err
 			case err != nil:
-				process.End(y.s.opts.Logger, y.s.opts.Fatal, err)
+				process.ExitProcess(y.s.opts.Logger, y.s.opts.Fatal, err)
 			}
 			for _, a := range w.appends {
 				a.synced()

@@ -332,10 +332,10 @@ func (i handedInfo) TLSState() *tls.ConnectionState {
 	return new(secure.ConnectionState())
 }
 
-// Ask creates a gRPC connection to the peer port at url, for a process that is not a member yet.
+// DialAsNonMember creates a gRPC connection to the peer port at url, for a process that is not a member yet.
 // Only the methods in Config.Open are served on it. clientTLS is used for https and unixs URLs. The
 // caller must close the connection.
-func Ask(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
+func DialAsNonMember(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
 	if _, _, _, err := parseURL(url, clientTLS != nil); err != nil {
 		return nil, err
 	}

@@ -66,7 +66,7 @@ func TestPeerPortServesGRPCOnlyToMembersOfSameCluster(t *testing.T) {
 
 // callWithoutHandshake makes a gRPC call on a connection that is dialed without a route.
 func callWithoutHandshake(t *testing.T, from *Mesh, to uint64) error {
-	cc, err := Ask(from.cfg.Addresses(to)[0], from.cfg.ClientTLS)
+	cc, err := DialAsNonMember(from.cfg.Addresses(to)[0], from.cfg.ClientTLS)
 	require.NoError(t, err)
 	defer cc.Close()
 	ctx := metadata.AppendToOutgoingContext(testContext(t),

@@ -88,7 +88,7 @@ func TestNonMemberCanSendOnlyFewBytesOverGRPC(t *testing.T) {
 	b := n.member(2, func(c *Config) { c.Open = []string{grpc_health_v1.Health_Check_FullMethodName} })
 	grpc_health_v1.RegisterHealthServer(b.Registrar(), whoami{})
 	require.NoError(t, b.Start())
-	cc, err := Ask(n.addresses(2)[0], nil)
+	cc, err := DialAsNonMember(n.addresses(2)[0], nil)
 	require.NoError(t, err)
 	defer cc.Close()
 	ask := func(service string) error {

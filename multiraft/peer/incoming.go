@@ -112,7 +112,7 @@ func (s *incomingSlot) release() {
 // accept accepts connections from one listener until the listener is closed.
 func (m *Mesh) accept(l net.Listener) {
 	defer m.wg.Done()
-	delay := backoff.New(5*time.Millisecond, time.Second)
+	delay := backoff.NewBackoff(5*time.Millisecond, time.Second)
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -201,7 +201,7 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 	}
 	if status != statusOK {
 		m.logRefusal(h.from, "incoming", reason, zap.Stringer("remote", raw.RemoteAddr()))
-		m.answer(conn, status, reason)
+		m.respond(conn, status, reason)
 		return
 	}
 	switch {
@@ -209,7 +209,7 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 		m.welcome(conn)
 		return
 	case h.channel.relays() && relayed:
-		m.answer(conn, statusProtocol, "a connection is relayed only once")
+		m.respond(conn, statusProtocol, "a connection is relayed only once")
 		return
 	case h.channel == channelRelay:
 		identified()
@@ -221,7 +221,7 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 	identified()
 	if err := m.admit(h.from, h.incarnation); err != nil {
 		m.logRefusal(h.from, "incoming", err.Error(), zap.Stringer("remote", raw.RemoteAddr()))
-		m.answer(conn, statusOutlived, err.Error())
+		m.respond(conn, statusOutlived, err.Error())
 		return
 	}
 	from := raw.RemoteAddr()
@@ -293,10 +293,10 @@ func clusterMismatch(here, there uint64) string {
 // welcome sends the reply that accepts a peer's handshake, and reports whether that succeeded. The
 // reply carries the highest compatibility level that this build supports.
 func (m *Mesh) welcome(conn net.Conn) bool {
-	return m.cfg.Runs.introduce() == nil && m.answer(conn, statusOK, string(appendLevel(nil, version.Newest)))
+	return m.cfg.Runs.introduce() == nil && m.respond(conn, statusOK, string(appendLevel(nil, version.Newest)))
 }
 
-func (m *Mesh) answer(conn net.Conn, status uint8, reason string) bool {
+func (m *Mesh) respond(conn net.Conn, status uint8, reason string) bool {
 	_, err := conn.Write(appendReply(nil, reply{version: protocolVersion, status: status, flags: m.flags(), member: m.cfg.MemberID,
 		incarnation: m.cfg.Incarnation, reason: reason}))
 	return err == nil
@@ -307,7 +307,7 @@ func (m *Mesh) serveIncoming(raw, conn net.Conn, h hello, from net.Addr) {
 	r := m.remote(h.from)
 	slot := &r.in[h.channel]
 	if !slot.take(m.ctx, raw, h) {
-		m.answer(conn, statusNotReady, "the previous connection is still being served")
+		m.respond(conn, statusNotReady, "the previous connection is still being served")
 		return
 	}
 	defer r.incomingEnded()

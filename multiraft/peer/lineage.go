@@ -77,7 +77,8 @@ func readLineage(conn net.Conn) ([]byte, error) {
 	if _, err := io.ReadFull(conn, table); err != nil {
 		return nil, err
 	}
-	if putFrameHeader(want[:], frameLineage, table); got != want {
+	putFrameHeader(want[:], frameLineage, table)
+	if got != want {
 		return nil, fmt.Errorf("%w: wrong kind or checksum", errFrame)
 	}
 	return table, nil

@@ -377,7 +377,7 @@ func (m *Mesh) remote(id uint64) *remote {
 	if r := old[id]; r != nil {
 		return r
 	}
-	r := &remote{id: id, rtts: histogram.New(lowestRTT, rttBuckets)}
+	r := &remote{id: id, rtts: histogram.NewHistogram(lowestRTT, rttBuckets)}
 	for ch := range r.out {
 		r.out[ch] = newOutgoing(m, r, Channel(ch))
 	}

@@ -24,7 +24,7 @@ func (s *nameServer) lookup(ctx context.Context, _, _ string) ([]netip.Addr, err
 	return s.answer.Load().(func(context.Context) ([]netip.Addr, error))(ctx)
 }
 
-func neverAnswer(ctx context.Context) ([]netip.Addr, error) {
+func neverRespond(ctx context.Context) ([]netip.Addr, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
@@ -45,7 +45,7 @@ func namedPair(t *testing.T, adjust func(*Config)) (a, b *Mesh, names *nameServe
 func TestMemberIsDialedAtTheLastAddressThatWorked(t *testing.T) {
 	for name, answer := range map[string]func(context.Context) ([]netip.Addr, error){
 		"the lookup fails": func(context.Context) ([]netip.Addr, error) { return nil, errors.New("no such host") },
-		"the lookup hangs": neverAnswer,
+		"the lookup hangs": neverRespond,
 		"the name is stale": func(context.Context) ([]netip.Addr, error) {
 			return []netip.Addr{netip.IPv6Loopback()}, nil
 		},
@@ -80,7 +80,7 @@ func TestLookupThatOutlastsTheDialIsUsedByTheNextDial(t *testing.T) {
 
 func TestMemberIsDialedAtTheAddressFromWhichItConnected(t *testing.T) {
 	a, b, names := namedPair(t, nil)
-	names.set(neverAnswer)
+	names.set(neverRespond)
 	a.remote(2).way.from = loopback
 	connect(t, a, b, ChannelRaft)
 }

@@ -322,7 +322,7 @@ func (o *outgoing) breakConn(cause error) {
 // member has no address.
 func (o *outgoing) run() {
 	defer o.m.wg.Done()
-	delay := backoff.New(minBackoff, maxBackoff)
+	delay := backoff.NewBackoff(minBackoff, maxBackoff)
 	search := o.searchRelay()
 	defer func() { search.stop() }()
 	for o.m.ctx.Err() == nil {

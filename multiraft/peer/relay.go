@@ -82,21 +82,21 @@ func (m *Mesh) serveRelay(conn net.Conn) {
 	to := binary.BigEndian.Uint64(id[:])
 	at, ok := m.healthyLink(to)
 	if !ok {
-		m.answer(conn, statusNotReady, "the relay has no healthy direct link to the target")
+		m.respond(conn, statusNotReady, "the relay has no healthy direct link to the target")
 		return
 	}
 	defer m.relaying.Add(-1)
 	if m.relaying.Add(1) > maxRelayed {
-		m.answer(conn, statusNotReady, "the relay carries too many connections")
+		m.respond(conn, statusNotReady, "the relay carries too many connections")
 		return
 	}
 	target, _, err := m.dialAt(m.ctx, at, handshakeTimeout, to, channelRelayed)
 	if err != nil {
-		m.answer(conn, statusNotReady, err.Error())
+		m.respond(conn, statusNotReady, err.Error())
 		return
 	}
 	defer m.untrack(target)
-	if m.answer(conn, statusOK, at.url) && conn.SetDeadline(time.Time{}) == nil {
+	if m.respond(conn, statusOK, at.url) && conn.SetDeadline(time.Time{}) == nil {
 		splice(conn, target)
 	}
 }
@@ -138,7 +138,7 @@ func (m *Mesh) serveRelayed(raw, conn net.Conn, identified func()) (handed bool)
 	var secure *tls.Config
 	if _, ok := conn.(*tls.Conn); ok {
 		if secure = m.cfg.RelayedTLS; secure == nil {
-			m.answer(conn, statusProtocol, "relayed TLS connections are not configured")
+			m.respond(conn, statusProtocol, "relayed TLS connections are not configured")
 			return false
 		}
 	}

@@ -127,7 +127,8 @@ func (o *outgoing) awaitDirect(via uint64) (stop func()) {
 			if !timeutil.Sleep(ctx, o.m.cfg.relayAfter()/2) {
 				return
 			}
-			if successes++; !o.m.reachesDirectly(ctx, o.r.id) {
+			successes++
+			if !o.m.reachesDirectly(ctx, o.r.id) {
 				successes = 0
 			}
 		}

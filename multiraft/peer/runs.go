@@ -156,7 +156,7 @@ func (r *Runs) change(edit func(*storedRuns) bool) error {
 	}
 	r.mu.Unlock()
 	if changed && err == nil {
-		err = durable.WriteFile(r.path, append(b, '\n'))
+		err = durable.WriteAtomically(r.path, append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("peer: writing %s: %w", r.path, err)

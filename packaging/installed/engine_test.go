@@ -77,7 +77,7 @@ func ownNetwork(t *testing.T) string {
 // run runs a command in the engine's network namespace with the engine's podman configuration, and
 // returns the command's standard output.
 func (e *engine) run(command ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	c := exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + e.network, "--"}, command...)...)
 	c.Env = e.environ

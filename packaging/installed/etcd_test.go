@@ -42,7 +42,7 @@ func TestDropInReplacesEtcdServiceAndGoesBack(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := m.run("kvctl", "shard", "list") // only kvd has shards
 		return err == nil
-	}, patience, 200*time.Millisecond)
+	}, stepTimeout, 200*time.Millisecond)
 	m.must("systemctl", "start", "etcd") // waits for the restart
 	require.Equal(t, "hello\netcd\n", m.must("kvctl", "get", "hello"))
 	require.Equal(t, members, m.must("kvctl", "member", "list"))
@@ -70,7 +70,7 @@ func TestEtcdImageRunsKvdUnderEtcdsNames(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := e.run("podman", "exec", "one", "etcdctl", "endpoint", "health")
 		return err == nil
-	}, patience, 50*time.Millisecond)
+	}, stepTimeout, 50*time.Millisecond)
 	require.FileExists(t, filepath.Join(data, "kvd.json"))
 	version := strings.Fields(e.must("podman", "exec", "one", "/usr/local/bin/etcd", "--version"))[2]
 	require.Equal(t, "localhost/kvd/etcd:"+version+"-kvd.0.0.1", image)

@@ -22,7 +22,7 @@ func TestContainerImageServesAsNonRootAndKeepsData(t *testing.T) {
 		require.Eventually(t, func() bool {
 			_, err := e.run("podman", "exec", "one", "kvctl", "endpoint", "health")
 			return err == nil
-		}, patience, 50*time.Millisecond)
+		}, stepTimeout, 50*time.Millisecond)
 		return strings.TrimSpace(e.must("podman", "port", "one", "2379"))
 	}
 	outside := func(endpoint string, args ...string) string {
@@ -65,7 +65,7 @@ func TestComposeFileStartsHealthyThreeMemberCluster(t *testing.T) {
 	for name, service := range written.Services {
 		require.Equal(t, "CMD", service.Healthcheck.Test[0])
 		check := append([]string{"podman", "exec", "kvdtest_" + name + "_1"}, service.Healthcheck.Test[1:]...)
-		require.Eventually(t, func() bool { _, err := e.run(check...); return err == nil }, patience, 100*time.Millisecond, name)
+		require.Eventually(t, func() bool { _, err := e.run(check...); return err == nil }, stepTimeout, 100*time.Millisecond, name)
 	}
 	e.must("podman", "exec", "kvdtest_m1_1", "kvctl", "put", "hello", "world")
 	require.Equal(t, "hello\nworld\n", e.must("podman", "exec", "kvdtest_m3_1", "kvctl", "get", "hello"))

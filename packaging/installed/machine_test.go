@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience is the timeout for a single test step. It is generous enough for a busy machine.
-const patience = time.Minute
+// stepTimeout is the timeout for a single test step. It is generous enough for a busy machine.
+const stepTimeout = time.Minute
 
 // made returns the path of a release artifact that `make test-packages` has built, from the given
 // environment variable. It skips the test if the variable is not set.
@@ -56,7 +56,7 @@ func boot(t *testing.T, archive string, options ...string) *machine {
 		}
 		select {
 		case <-ended:
-		case <-time.After(patience):
+		case <-time.After(stepTimeout):
 			_ = nspawn.Process.Kill()
 			<-ended
 		}
@@ -74,7 +74,7 @@ func boot(t *testing.T, archive string, options ...string) *machine {
 		m.leader = strings.TrimSpace(string(pids))
 		state, _ := m.run("systemctl", "is-system-running")
 		return state == "running\n" || state == "degraded\n" // some services cannot run in a container
-	}, patience, 100*time.Millisecond, "the machine does not boot")
+	}, stepTimeout, 100*time.Millisecond, "the machine does not boot")
 	return m
 }
 
@@ -87,7 +87,7 @@ func (m *machine) in(t *testing.T) *machine {
 
 // run runs a command in the container, and returns its combined standard output and standard error.
 func (m *machine) run(command ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	output, err := m.command(ctx, command...).CombinedOutput()
 	return string(output), err

@@ -42,7 +42,7 @@ func TestDebianPackageCanBeInstalledUpgradedAndRemoved(t *testing.T) {
 		m.must("systemctl", "kill", "--signal=KILL", "kvd")
 		require.Eventually(t, func() bool {
 			return m.property("ActiveState") == "active" && m.property("MainPID") != crashed
-		}, patience, 200*time.Millisecond)
+		}, stepTimeout, 200*time.Millisecond)
 		require.Equal(t, "hello\nworld\n", m.must("kvctl", "get", "hello"))
 	})
 

@@ -26,7 +26,7 @@ type terminal struct {
 
 func (m *machine) terminal(t *testing.T, lines ...string) *terminal {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*stepTimeout)
 	t.Cleanup(cancel)
 	shell := m.command(ctx, "bash")
 	s := &terminal{ended: make(chan error, 1)}
@@ -64,7 +64,7 @@ func (s *terminal) enter(t *testing.T, lines ...string) {
 // await waits until the shell's output contains text at least the given number of times.
 func (s *terminal) await(t *testing.T, text string, times int) {
 	t.Helper()
-	deadline, tick := time.After(3*patience), time.NewTicker(50*time.Millisecond)
+	deadline, tick := time.After(3*stepTimeout), time.NewTicker(50*time.Millisecond)
 	defer tick.Stop()
 	for strings.Count(s.shows(), text) < times {
 		select {

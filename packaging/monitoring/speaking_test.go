@@ -83,9 +83,9 @@ const podPends = `
   kube_pod_container_resource_requests{namespace="data", pod="store-kvd-1", container="kvd", node="n", resource="cpu", unit="core"} 0.5x10000
 `
 
-// tenantSeats holds the series of a tenant with two members. One member loses its leader after one
+// tenantMembers holds the series of a tenant with two members. One member loses its leader after one
 // hour, and the other after two hours. The tenant's size grows by 1% of its quota per minute.
-const tenantSeats = `
+const tenantMembers = `
   kvd_tenant_writable{job="kvd", instance="a", tenant="team-a"} 1x60 0x200
   kvd_tenant_writable{job="kvd", instance="b", tenant="team-a"} 1x120 0x140
   kvd_tenant_writable{job="kvd", instance="b", tenant="team-b"} 1x260
@@ -131,13 +131,13 @@ func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 		{"for some minutes", "KvdPodPending", podPends, 5 * time.Minute, false},
 		{"for an hour", "KvdPodPending", podPends, time.Hour, true},
 		{"all run", "KvdPodPending", strings.ReplaceAll(podPends, "1x10000", "0x10000"), time.Hour, false},
-		{"one seat", "KvdTenantNotWritable", tenantSeats, 90 * time.Minute, false},
-		{"all seats", "KvdTenantNotWritable", tenantSeats, 130 * time.Minute, true},
-		{"half of it", "KvdTenantQuotaNearlyUsed", tenantSeats, 50 * time.Minute, false},
-		{"nearly all", "KvdTenantQuotaNearlyUsed", tenantSeats, 99 * time.Minute, true},
-		{"half of the share", "KvdTenantMemoryNearlyUsed", tenantSeats, 50 * time.Minute, false},
-		{"most of the share", "KvdTenantMemoryNearlyUsed", tenantSeats, 99 * time.Minute, true},
-		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
+		{"one seat", "KvdTenantNotWritable", tenantMembers, 90 * time.Minute, false},
+		{"all seats", "KvdTenantNotWritable", tenantMembers, 130 * time.Minute, true},
+		{"half of it", "KvdTenantQuotaNearlyUsed", tenantMembers, 50 * time.Minute, false},
+		{"nearly all", "KvdTenantQuotaNearlyUsed", tenantMembers, 99 * time.Minute, true},
+		{"half of the share", "KvdTenantMemoryNearlyUsed", tenantMembers, 50 * time.Minute, false},
+		{"most of the share", "KvdTenantMemoryNearlyUsed", tenantMembers, 99 * time.Minute, true},
+		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantMembers, "1000x", "0x"), 99 * time.Minute, false},
 		{"in 15 days", "KvdTenantCertificateEnds", tenantCA, time.Hour, false},
 		{"in 13 days", "KvdTenantCertificateEnds", tenantCA, 2 * day, true},
 		{"half full", "KvdCapacityLow", fillingCluster, 50 * time.Minute, false},

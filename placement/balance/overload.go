@@ -30,7 +30,7 @@ type relief struct {
 	*costs
 	b         *Balancer
 	o         Observation
-	unsettled map[uint64]bool
+	changing  map[uint64]bool
 	decisions []Decision
 }
 
@@ -65,7 +65,7 @@ func (b *Balancer) Relieve(o Observation) (decisions []Decision) {
 }
 
 func (b *Balancer) newRelief(o Observation, r resource) *relief {
-	return &relief{costs: newCosts(o, r), b: b, o: o, unsettled: b.unsettled(o)}
+	return &relief{costs: newCosts(o, r), b: b, o: o, changing: b.changingMembers(o)}
 }
 
 func (p *relief) run(overloaded []uint64, earlier []Bottleneck) {
@@ -82,7 +82,7 @@ func (p *relief) run(overloaded []uint64, earlier []Bottleneck) {
 			continue
 		}
 		p.b.sample = 2
-		if p.unsettled[id] || !p.lasts(m) {
+		if p.changing[id] || !p.lasts(m) {
 			continue
 		}
 		p.sortShards(m)
@@ -124,7 +124,7 @@ func (p *relief) help(m *memberLoad) bool {
 		p.unloadPeers(m, goal)
 		return true
 	}
-	if len(p.unsettled) > 0 || len(p.decisions) > 0 { // the changes in progress may make room
+	if len(p.changing) > 0 || len(p.decisions) > 0 { // the changes in progress may make room
 		return true
 	}
 	// Copies and splits cause work of their own, which must not lead to further splits.
@@ -166,7 +166,8 @@ func (p *relief) unload(m *memberLoad, goal float64, chosen func(*Shard) bool) (
 				continue
 			}
 			if next, ok := find(m, i); ok && next.work > least {
-				if helps = true; !p.take(next) {
+				helps = true
+				if !p.take(next) {
 					return true
 				}
 			}
@@ -180,7 +181,7 @@ func (p *relief) unload(m *memberLoad, goal float64, chosen func(*Shard) bool) (
 func (p *relief) unloadPeers(m *memberLoad, goal float64) {
 	p.sortMembers()
 	for _, peer := range slices.Backward(slices.Clone(p.members)) {
-		if peer != m && peer.utilization > goal && !p.unsettled[peer.ID] && !peer.Yields && peer.loadedByShards() {
+		if peer != m && peer.utilization > goal && !p.changing[peer.ID] && !peer.Yields && peer.loadedByShards() {
 			p.sortShards(peer)
 			p.unload(peer, goal, func(s *Shard) bool { return p.b.placed[s.ID].isSpread() && slices.Contains(s.Voters, m.ID) })
 		}
@@ -198,7 +199,7 @@ func (p *relief) available(s *Shard) bool {
 
 // mayReceive reports whether a step's receiver is ready for more work, whatever its load.
 func (p *relief) mayReceive(s step) bool {
-	return s.to != nil && s.to != s.from && !p.unsettled[s.to.ID] && !s.to.Impaired &&
+	return s.to != nil && s.to != s.from && !p.changing[s.to.ID] && !s.to.Impaired &&
 		!p.b.placed[s.shard.ID].recentlyLeft(s.to.ID, s.kind, p.o.Now)
 }
 
@@ -233,7 +234,8 @@ func (p *relief) bestOwner(s step) (best step, ok bool) {
 	}
 	lowest := 0.0
 	for _, id := range s.shard.Voters {
-		if s.to = p.byID[id]; p.accepts(s) {
+		s.to = p.byID[id]
+		if p.accepts(s) {
 			if _, after := predict(s.from, s.to, s.work); !ok || after < lowest {
 				best, lowest, ok = s, after, true
 			}
@@ -303,7 +305,7 @@ func (p *relief) takeBecause(s step, why string) bool {
 	placed := p.b.place(p.o, s.shard, s.from.ID, s.to.ID)
 	placed.noteDeparture(p.o, departure{s.from.ID, s.kind})
 	if h := p.b.members[s.from.ID]; p.resource == grantedCPU && h.starved.holds() {
-		h.sparedUntil = p.o.Now + noReturnFor
+		h.exemptUntil = p.o.Now + noReturnFor
 		p.b.members[s.from.ID] = h
 	}
 	shift(s.from, s.to, s.work)

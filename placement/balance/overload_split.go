@@ -163,7 +163,7 @@ func (b *Balancer) relieveShards(o Observation, short map[uint64]bool) (decision
 		}
 		b.sample = 2
 		waiting = slices.DeleteFunc(waiting, func(s *Shard) bool { return !shardWaits(*s) || !history[s.ID].lasted(o.Now) })
-		if len(waiting) == 0 || p.unsettled[m.ID] {
+		if len(waiting) == 0 || p.changing[m.ID] {
 			continue
 		}
 		slices.SortStableFunc(waiting, func(x, y *Shard) int { return cmp.Compare(y.Wait, x.Wait) })
@@ -200,7 +200,7 @@ func (p *relief) transferWaiting(m *memberLoad, s *Shard) bool {
 		busy := slices.ContainsFunc(to.shards, func(s *Shard) bool { return s.Owner == to.ID && s.Wait >= calmBelow*maxWait })
 		_, after := predict(m, to, next.work)
 		if slices.Contains(s.Voters, to.ID) && p.mayReceive(next) && !busy && after < relievedAt*p.o.Settings.SpreadCPU {
-			p.unsettled[to.ID] = true
+			p.changing[to.ID] = true
 			p.takeBecause(next, fmt.Sprintf("its writes wait %.0f%% of the time, as do those of other shards of its owner", 100*s.Wait))
 			return true
 		}

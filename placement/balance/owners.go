@@ -87,7 +87,7 @@ func (b *Balancer) survey(o Observation) spreading {
 	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{}}
 	for _, m := range o.Members {
 		if m.Alive && !(o.Settings.OwnersFollow && m.ID == o.Sequencer) {
-			p.load[m.ID], p.busy[m.ID] = 0, m.Impaired || m.CPU >= gatherBelow*o.Settings.SpreadCPU || o.Now < b.members[m.ID].sparedUntil
+			p.load[m.ID], p.busy[m.ID] = 0, m.Impaired || m.CPU >= gatherBelow*o.Settings.SpreadCPU || o.Now < b.members[m.ID].exemptUntil
 		}
 	}
 	for i, s := range o.Shards {
@@ -204,7 +204,7 @@ func (b *Balancer) Gather(o Observation) (decisions []Decision) {
 	if !o.Settings.OwnersFollow || !o.Settings.BalanceOwners {
 		return nil
 	}
-	var room *sequencerRoom
+	var spare *sequencerCapacity
 	for i := range o.Shards {
 		s := &o.Shards[i]
 		if !b.returnable(o, s) {
@@ -216,15 +216,17 @@ func (b *Balancer) Gather(o Observation) (decisions []Decision) {
 			if !b.calm(o.Sequencer, o.Now) || !b.eligible(*s) || placed != nil && placed.stayAway.active(o.Now) {
 				continue
 			}
-			if room == nil {
-				room = &sequencerRoom{o, [...]*costs{newCosts(o, processCPU), newCosts(o, disk)}}
+			if spare == nil {
+				spare = &sequencerCapacity{o, [...]*costs{newCosts(o, processCPU), newCosts(o, disk)}}
 			}
-			if why = "the leader has had spare capacity for a long time"; !room.take(s) {
+			why = "the leader has had spare capacity for a long time"
+			if !spare.take(s) {
 				continue
 			}
 		}
 		if d, ok := b.bringBack(o, s); ok {
-			if d.Why = why; placed != nil {
+			d.Why = why
+			if placed != nil {
 				placed.returned = o.Now
 			}
 			decisions = append(decisions, d)
@@ -268,15 +270,15 @@ func (b *Balancer) moveBack(o Observation, s *Shard, from uint64) (Decision, boo
 	return Decision{Kind: Move, Shard: s.ID, From: from, Member: o.Sequencer}, true
 }
 
-// sequencerRoom tracks the spare capacity of the sequencer's member during one pass.
-type sequencerRoom struct {
+// sequencerCapacity tracks the spare capacity of the sequencer's member during one pass.
+type sequencerCapacity struct {
 	o     Observation
 	costs [2]*costs
 }
 
 // take reserves the capacity to own a shard, and reports whether there is enough. It uses the
 // highest plausible cost, so that a shard that returns does not have to leave again.
-func (r *sequencerRoom) take(s *Shard) bool {
+func (r *sequencerCapacity) take(s *Shard) bool {
 	var after [len(r.costs)]float64
 	for i, c := range r.costs {
 		from, to := c.byID[s.Owner], c.byID[r.o.Sequencer]

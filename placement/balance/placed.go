@@ -132,8 +132,8 @@ func (p *placedShard) recentlyLeft(member uint64, kind Kind, now time.Duration) 
 	return p != nil && p.left[departure{member, kind}].active(now)
 }
 
-// unsettled returns the members whose measured utilization may not match their shards.
-func (b *Balancer) unsettled(o Observation) map[uint64]bool {
+// changingMembers returns the members whose measured utilization may not match their shards.
+func (b *Balancer) changingMembers(o Observation) map[uint64]bool {
 	members := map[uint64]bool{}
 	for _, s := range o.Shards {
 		var involved []uint64

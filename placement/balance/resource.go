@@ -140,9 +140,9 @@ type memberHistory struct {
 	shards map[uint64]streak
 	// used and waited are moving averages of the threads that run, and that wait for a CPU.
 	used, waited float64
-	// sparedUntil is set when the member gives up work because it waits for a CPU. Until then, it
+	// exemptUntil is set when the member gives up work because it waits for a CPU. Until then, it
 	// gets no shards merely to even out the owners' loads.
-	sparedUntil time.Duration
+	exemptUntil time.Duration
 }
 
 func (b *Balancer) noteMembers(o Observation) {
@@ -180,7 +180,8 @@ func (h *memberHistory) noteShards(now time.Duration, owned []Shard) {
 	shards := map[uint64]streak{}
 	for _, s := range owned {
 		waits := h.shards[s.ID]
-		if waits.note(now, shardWaits(s)); waits.holds() {
+		waits.note(now, shardWaits(s))
+		if waits.holds() {
 			shards[s.ID] = waits
 		}
 	}

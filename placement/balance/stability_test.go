@@ -110,7 +110,8 @@ func TestReturnsToASlowLeaderBecomeRare(t *testing.T) {
 	c.Shards[0].Boundaries = nil
 	for c.Now < 6*time.Hour {
 		c.eachMember(func(m *Member) { m.CPU, m.CPUs = 0.05, 4 })
-		if c.Members[0].CPUs = 1; c.Shards[0].Owner == 1 {
+		c.Members[0].CPUs = 1
+		if c.Shards[0].Owner == 1 {
 			c.Members[0].CPU = 0.9
 		}
 		c.run(b, time.Second)

@@ -82,7 +82,8 @@ func (s *State) forgetBackup() {
 	if old.Included != nil {
 		next.Included = &kvdpb.NoteBackup{Lines: old.Included.Lines, MarkedLines: old.Included.MarkedLines}
 	}
-	if s.backup, s.dirty.meta = nil, true; proto.Size(next) > 0 {
+	s.backup, s.dirty.meta = nil, true
+	if proto.Size(next) > 0 {
 		s.backup = next
 	}
 }

@@ -26,10 +26,10 @@ const (
 	// gap on the number of reserved but unused revisions. forcedWindow is the minimum that it
 	// assumes for that number.
 	forcedWindow = 256
-	// momentsInBlock is the number of revision timestamps in one storage record, not counting the
+	// pointsInBlock is the number of revision timestamps in one storage record, not counting the
 	// record's first timestamp. maxTimeBlocks limits the number of such records.
-	momentsInBlock = 255
-	maxTimeBlocks  = 2048
+	pointsInBlock = 255
+	maxTimeBlocks = 2048
 	// clockSmoothingMillis hides small backward steps of the clock in revision timestamps. If a new
 	// timestamp is earlier than the previous timestamp by less than this, the previous time is
 	// recorded again.

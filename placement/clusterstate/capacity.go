@@ -9,8 +9,8 @@ import (
 )
 
 // Capacity combines a measurement of disk space with the view's replicas and tenants.
-func (v *View) Capacity(space *replication.Space) *capacity.Cluster {
-	return capacity.New(capacity.Layout{
+func (v *View) Capacity(space *replication.Space) *capacity.Capacity {
+	return capacity.NewCapacity(capacity.Layout{
 		Members: v.Members, Shards: v.Map.Live(), Tenants: v.tenants, Replicas: v.WantedReplicas(),
 		NoSpace:      slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NO_SPACE }),
 		RemovalWaits: slices.ContainsFunc(v.Departing, (*kvdpb.Member).GetAwaitsSpace),
@@ -21,5 +21,5 @@ func (v *View) Capacity(space *replication.Space) *capacity.Cluster {
 // a small cluster in which every member already runs every tenant.
 func (v *View) TenantsNeedSpace() bool {
 	return len(v.Members) > DefaultReplicas || len(v.Departing) > 0 ||
-		slices.ContainsFunc(v.Members, func(m *kvdpb.Member) bool { return v.SeatsOn(m.Id) < len(v.tenants) })
+		slices.ContainsFunc(v.Members, func(m *kvdpb.Member) bool { return v.TenantMembersOn(m.Id) < len(v.tenants) })
 }

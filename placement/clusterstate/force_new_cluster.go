@@ -112,9 +112,9 @@ func (s *State) abortCopies() {
 func (s *State) keepTenantsOn(host uint64) {
 	s.tenants = slices.Clone(s.tenants)
 	for i, t := range s.tenants {
-		if member, seat := SeatOn(t, host); seat.GetState() == kvdpb.Seat_LEAVING {
+		if member, tenantMember := TenantMemberOn(t, host); tenantMember.GetState() == kvdpb.Seat_LEAVING {
 			s.tenants[i], s.dirty.tenants[t.Number] = NextVersion(t), struct{}{}
-			SeatOf(s.tenants[i], member).State = kvdpb.Seat_SEATED
+			TenantMemberOf(s.tenants[i], member).State = kvdpb.Seat_SEATED
 		}
 	}
 }

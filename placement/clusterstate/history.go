@@ -36,10 +36,10 @@ func HistoryKept(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.HistorySeconds, defaultHistory)) * time.Second
 }
 
-// MomentsApart returns the longest interval between recorded revision timestamps. The interval
+// MaxTimestampInterval returns the longest interval between recorded revision timestamps. The interval
 // grows with the history retention period, to limit the number of timestamps.
-func MomentsApart(s *kvdpb.ClusterSettings) time.Duration {
-	return max(time.Second, HistoryKept(s)/momentsKept)
+func MaxTimestampInterval(s *kvdpb.ClusterSettings) time.Duration {
+	return max(time.Second, HistoryKept(s)/pointsKept)
 }
 
 // TimestampInterval returns how often revision timestamps are recorded now: every second, unless
@@ -48,19 +48,19 @@ func (v *View) TimestampInterval() time.Duration {
 	if len(v.times.blocks) < maxTimeBlocks/2 {
 		return time.Second
 	}
-	return MomentsApart(v.Settings)
+	return MaxTimestampInterval(v.Settings)
 }
 
 const (
-	// momentsKept is the approximate maximum number of revision timestamps that are kept for the
+	// pointsKept is the approximate maximum number of revision timestamps that are kept for the
 	// history retention period.
-	momentsKept = 3 * 24 * 60 * 60
+	pointsKept = 3 * 24 * 60 * 60
 	// These constants limit how much history is discarded at once, because garbage collecting
 	// versions costs more than writing them did. The limit is measured in revision timestamps. One
-	// step discards the history of at most 120 timestamps (stepMoments), or of 1/64 of all
+	// step discards the history of at most 120 timestamps (stepPoints), or of 1/64 of all
 	// timestamps (stepShare) if that is more.
-	stepMoments = 120
-	stepShare   = 64
+	stepPoints = 120
+	stepShare  = 64
 )
 
 // NextFloor returns the next value for the history floor, the oldest revision that replicas keep.
@@ -89,7 +89,7 @@ func (v *View) NextFloor(now time.Time) int64 {
 func (v *View) floorAfter(kept time.Duration, now time.Time) int64 {
 	floor := v.HistoryFloor()
 	moments := slices.Collect(v.times.All())
-	first := slices.IndexFunc(moments, func(m Moment) bool { return m.Revision > floor })
+	first := slices.IndexFunc(moments, func(m PointInTime) bool { return m.Revision > floor })
 	if first < 0 {
 		return floor
 	}
@@ -98,7 +98,7 @@ func (v *View) floorAfter(kept time.Duration, now time.Time) int64 {
 		left -= max(later-moments[i].UnixMillis, 0)
 		later = moments[i].UnixMillis
 		if left <= 0 {
-			i = min(i, first+max(stepMoments, len(moments)/stepShare))
+			i = min(i, first+max(stepPoints, len(moments)/stepShare))
 			return max(floor, min(moments[i].Revision, v.CompactRevision))
 		}
 	}
@@ -115,7 +115,7 @@ func (s *State) keepHistory(c *kvdpb.KeepHistory) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_INVALID, "revision %d at %d ms", c.GetRevision(), c.GetUnixMillis())
 	}
 	if newest, _ := s.times.Newest(); c.Revision > newest.Revision {
-		times, block := s.times.with(Moment{c.Revision, c.UnixMillis})
+		times, block := s.times.with(PointInTime{c.Revision, c.UnixMillis})
 		s.times = times
 		s.dirty.times[block.Revision] = block
 	}

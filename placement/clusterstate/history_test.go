@@ -113,15 +113,15 @@ func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 // after the history floor has risen and after the state was reloaded from records or a snapshot.
 func TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
-	seed := testseed.New(t)
+	seed := testseed.NewSeed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
-	var list []Moment
+	var list []PointInTime
 	revision, millis := int64(10), int64(1_700_000_000_000)
 	for i := range 3000 {
 		revision += 1 + r.Int64N(200)
 		millis += 1000 + r.Int64N(5000)
 		want(t, none, do(s, &kvdpb.KeepHistory{Revision: revision, UnixMillis: millis}))
-		list = append(list, Moment{revision, millis})
+		list = append(list, PointInTime{revision, millis})
 		if i == 2000 {
 			want(t, none, do(s, &kvdpb.CompactHistory{Revision: list[1500].Revision}))
 			want(t, none, do(s, &kvdpb.KeepHistory{Floor: list[1500].Revision}))
@@ -137,7 +137,7 @@ func TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading(t *testing.T) {
 	require.NoError(t, err)
 	for _, same := range []*State{s, loaded, sent} {
 		got := slices.Collect(same.View(nil, 1).Times().All())
-		require.Less(t, len(got), 1500+momentsInBlock+2)
+		require.Less(t, len(got), 1500+pointsInBlock+2)
 		require.Equal(t, list[len(list)-len(got):], got)
 		require.LessOrEqual(t, got[0].Revision, list[1500].Revision)
 	}
@@ -199,7 +199,8 @@ func TestHistoryRetentionStaysWithinBoundsDespiteClockJumps(t *testing.T) {
 			s := historyState(t)
 			clock := int64(1_700_000_000)
 			for second := int64(1); second <= 2*3600; second++ {
-				if clock++; second == 5400 {
+				clock++
+				if second == 5400 {
 					clock += tc.jump
 				}
 				note(t, s, 10+second, clock)

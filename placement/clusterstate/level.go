@@ -55,12 +55,12 @@ func (s *State) keepBackupFormat() {
 // with the same result.
 func Understood(c *kvdpb.PlacementCommand) error {
 	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
-		return &protocheck.Error{What: "the rise of the cluster's level"}
+		return &protocheck.UnknownFieldError{What: "the rise of the cluster's level"}
 	}
 	if c.GetCommand() == nil && len(c.ProtoReflect().GetUnknown()) > 0 {
-		return &protocheck.Error{What: "a command of the placement group"}
+		return &protocheck.UnknownFieldError{What: "a command of the placement group"}
 	}
-	return protocheck.Check(c)
+	return protocheck.CheckKnownFields(c)
 }
 
 // etcd's cluster ID is a hash of the bootstrap flags. A cluster therefore shares it with its

@@ -266,7 +266,7 @@ func (s *State) cancelRemoval(c *kvdpb.CancelRemoval) *kvdpb.PlacementResult {
 		return s.memberList()
 	case m == nil:
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x does not exist", c.GetId())
-	case m.Unlisted || ReplicasOn(s.Shards, m.Id)+seatsOn(s.tenants, m.Id) == 0:
+	case m.Unlisted || ReplicasOn(s.Shards, m.Id)+tenantMembersOn(s.tenants, m.Id) == 0:
 		return TooLateToCancel(m.Id)
 	}
 	if r := s.refuseURLs(m.Id, m.PeerUrls); r != nil {
@@ -306,7 +306,7 @@ func (s *State) ForgetMember(c *kvdpb.ForgetMember) *kvdpb.PlacementResult {
 	if n := ReplicasOn(s.Shards, c.GetId()); n > 0 {
 		return Reject(kvdpb.PlacementResult_BUSY, "member %016x has %d replicas", c.GetId(), n)
 	}
-	if n := seatsOn(s.tenants, c.GetId()); n > 0 {
+	if n := tenantMembersOn(s.tenants, c.GetId()); n > 0 {
 		return Reject(kvdpb.PlacementResult_BUSY, "member %016x has %d seats of tenants", c.GetId(), n)
 	}
 	if s.Level >= version.Level1 {

@@ -21,7 +21,8 @@ func (v *View) needs(member uint64, alive func(member uint64) bool) bool {
 	votes, staying, here := 0, 0, false
 	for _, m := range v.Members {
 		if m.Votes {
-			if votes++; alive(m.Id) {
+			votes++
+			if alive(m.Id) {
 				staying++
 			}
 		}

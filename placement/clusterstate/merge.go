@@ -135,7 +135,8 @@ func unmatched(a, b *kvdpb.Descriptor) (member uint64, found bool) {
 func (s *State) setMerge(m *kvdpb.Merge, failure *kvdpb.MergeFailure) {
 	for _, id := range []uint64{m.Left, m.Right} {
 		d := proto.CloneOf(s.Shards[id])
-		if d.Merge = m; failure != nil {
+		d.Merge = m
+		if failure != nil {
 			d.Merge = nil
 		}
 		if id == m.Left {

@@ -283,7 +283,7 @@ var (
 			}
 			return strconv.FormatUint(n, 10)
 		},
-		bytesize.Parse,
+		bytesize.ParseSize,
 	}
 )
 

@@ -162,7 +162,8 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	}
 	next := &kvdpb.Standby{Source: c.Source, Name: c.GetName(), Session: b.GetSession() + 1, Exact: b.GetExact(), Feeder: c.Feeder,
 		Progress: b.GetProgress(), Comparison: b.GetComparison(), OwnUsers: b.GetOwnUsers(), BeganWithoutAuth: b.GetBeganWithoutAuth()}
-	if next.Restore = c.Restore; c.Restore != nil {
+	next.Restore = c.Restore
+	if c.Restore != nil {
 		next.Exact, next.RestoreOptions = c.Restore.Compacted, c.RestoreOptions
 	}
 	if s.Level >= version.Level7 {

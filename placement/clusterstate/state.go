@@ -374,11 +374,11 @@ func (s *State) meta() *kvdpb.PlacementState {
 // StateFromProto builds a state from p and takes ownership of p. It returns an error if p violates
 // an invariant or contains data that only a newer build understands.
 func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
-	if err := protocheck.Check(p); err != nil {
+	if err := protocheck.CheckKnownFields(p); err != nil {
 		return nil, err
 	}
 	if p.GetLevel() > uint32(version.Newest) {
-		return nil, &protocheck.Error{What: "the placement group's state"}
+		return nil, &protocheck.UnknownFieldError{What: "the placement group's state"}
 	}
 	s := NewState()
 	s.setMeta(p)

@@ -55,12 +55,12 @@ func (v *View) BehindHostAuth(t *kvdpb.Tenant) bool {
 	return v.Auth.Enabled() && len(t.ClientCa) == 0 && !t.Open
 }
 
-// SeatsOn counts the tenant members on a host.
-func (v *View) SeatsOn(host uint64) int { return seatsOn(v.tenants, host) }
+// TenantMembersOn counts the tenant members on a host.
+func (v *View) TenantMembersOn(host uint64) int { return tenantMembersOn(v.tenants, host) }
 
-func seatsOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
+func tenantMembersOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
 	for _, t := range tenants {
-		if _, seat := SeatOn(t, host); seat != nil {
+		if _, tenantMember := TenantMemberOn(t, host); tenantMember != nil {
 			n++
 		}
 	}
@@ -72,45 +72,45 @@ func seatsOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
 func (v *View) tenantsNeed(host uint64, alive func(host uint64) bool) bool {
 	return slices.ContainsFunc(v.tenants, func(t *kvdpb.Tenant) bool {
 		votes, staying, here := 0, 0, false
-		for _, seat := range Seats(t) {
-			if seat.State == kvdpb.Seat_JOINING {
+		for _, tenantMember := range TenantMembers(t) {
+			if tenantMember.State == kvdpb.Seat_JOINING {
 				continue
 			}
 			votes++
-			if seat.State == kvdpb.Seat_SEATED && v.Member(seat.Host) != nil && alive(seat.Host) {
+			if tenantMember.State == kvdpb.Seat_SEATED && v.Member(tenantMember.Host) != nil && alive(tenantMember.Host) {
 				staying++
 			}
-			here = here || seat.Host == host
+			here = here || tenantMember.Host == host
 		}
 		return here && !replication.IsQuorum(staying, votes)
 	})
 }
 
-// Seats iterates over a tenant's members and their IDs, skipping removed members.
-func Seats(t *kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] {
+// TenantMembers iterates over a tenant's members and their IDs, skipping removed members.
+func TenantMembers(t *kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] {
 	return func(yield func(uint64, *kvdpb.Seat) bool) {
-		for i, seat := range t.GetSeats() {
-			if seat.State != kvdpb.Seat_GONE && !yield(t.ClusterId+uint64(i)+1, seat) {
+		for i, tenantMember := range t.GetSeats() {
+			if tenantMember.State != kvdpb.Seat_GONE && !yield(t.ClusterId+uint64(i)+1, tenantMember) {
 				return
 			}
 		}
 	}
 }
 
-// SeatOf returns the record of the tenant member with the given ID, even if the member was removed.
+// TenantMemberOf returns the record of the tenant member with the given ID, even if the member was removed.
 // It returns nil for an unknown ID.
-func SeatOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
+func TenantMemberOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
 	if i := member - t.GetClusterId() - 1; i < uint64(len(t.GetSeats())) {
 		return t.Seats[i]
 	}
 	return nil
 }
 
-// SeatOn returns the ID and record of the tenant's member on a host. seat is nil if there is none.
-func SeatOn(t *kvdpb.Tenant, host uint64) (member uint64, seat *kvdpb.Seat) {
-	for member, seat := range Seats(t) {
-		if seat.Host == host {
-			return member, seat
+// TenantMemberOn returns the ID and record of the tenant's member on a host. seat is nil if there is none.
+func TenantMemberOn(t *kvdpb.Tenant, host uint64) (member uint64, tenantMember *kvdpb.Seat) {
+	for member, tenantMember := range TenantMembers(t) {
+		if tenantMember.Host == host {
+			return member, tenantMember
 		}
 	}
 	return 0, nil
@@ -165,9 +165,9 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 		if (t.Open || t.RestoreBump != 0) && s.Level < version.Level11 {
 			return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and the tenant's record needs level %d", s.Level, version.Level11)
 		}
-		for _, seat := range t.Seats[len(before.GetSeats()):] {
-			if s.Members[seat.Host] == nil {
-				return Reject(kvdpb.PlacementResult_STALE, "member %016x does not exist", seat.Host)
+		for _, tenantMember := range t.Seats[len(before.GetSeats()):] {
+			if s.Members[tenantMember.Host] == nil {
+				return Reject(kvdpb.PlacementResult_STALE, "member %016x does not exist", tenantMember.Host)
 			}
 		}
 		if i, found := searchTenant(next, t.Number); found {
@@ -210,9 +210,9 @@ func checkTenant(t *kvdpb.Tenant) error {
 	case t.Founders == 0 || t.Founders > MaxVoters || int(t.Founders) > len(t.Seats):
 		return fmt.Errorf("tenant %d has %d founders among %d seats", t.Number, t.Founders, len(t.Seats))
 	}
-	for member, seat := range Seats(t) {
-		if first, _ := SeatOn(t, seat.Host); first != member {
-			return fmt.Errorf("tenant %d has two seats on member %016x", t.Number, seat.Host)
+	for member, tenantMember := range TenantMembers(t) {
+		if first, _ := TenantMemberOn(t, tenantMember.Host); first != member {
+			return fmt.Errorf("tenant %d has two seats on member %016x", t.Number, tenantMember.Host)
 		}
 	}
 	return nil

@@ -89,10 +89,10 @@ func TestTenantMemberIdentityIsImmutable(t *testing.T) {
 	want(t, stale, putTenants(s, edited(a, func(t *kvdpb.Tenant) { t.Seats = append(t.Seats, &kvdpb.Seat{Host: 7}) })))
 	again := edited(a, func(t *kvdpb.Tenant) { t.Seats = append(t.Seats, &kvdpb.Seat{Host: t.Seats[2].Host}) })
 	want(t, none, putTenants(s, again))
-	member, _ := SeatOn(again, a.Seats[2].Host)
+	member, _ := TenantMemberOn(again, a.Seats[2].Host)
 	require.Equal(t, a.ClusterId+4, member, "on the same host it is another member")
-	require.Nil(t, SeatOf(again, a.ClusterId))
-	require.Nil(t, SeatOf(nil, 1))
+	require.Nil(t, TenantMemberOf(again, a.ClusterId))
+	require.Nil(t, TenantMemberOf(nil, 1))
 }
 
 func TestHostRemovalCompletesOnlyAfterItsTenantMembersAreRemoved(t *testing.T) {
@@ -128,7 +128,7 @@ func TestTenantsArePersisted(t *testing.T) {
 }
 
 func TestNewTenantStartsAtCompatibilityLevelChosenAtCreation(t *testing.T) {
-	birth, err := TenantBirth(newTenant(tenantState(t), "a"), [][]byte{[]byte("m")})
+	birth, err := TenantBootstrap(newTenant(tenantState(t), "a"), [][]byte{[]byte("m")})
 	require.NoError(t, err)
 	birth.Init.Revision, birth.Init.CompactRevision = 9, 5
 	s := NewState()

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Moment is a revision timestamp. It states that Revision was the newest revision at the time
+// PointInTime is a revision timestamp. It states that Revision was the newest revision at the time
 // UnixMillis, according to the sequencer's clock.
-type Moment struct{ Revision, UnixMillis int64 }
+type PointInTime struct{ Revision, UnixMillis int64 }
 
 // Times is an immutable list of revision timestamps, in revision order. The timestamps increase
 // too, unless the sequencer's clock was set back or a member with a different clock became the
@@ -21,10 +21,10 @@ type Moment struct{ Revision, UnixMillis int64 }
 type Times struct{ blocks []*kvdpb.RevisionTimes }
 
 // All yields all revision timestamps, oldest first.
-func (t Times) All() iter.Seq[Moment] {
-	return func(yield func(Moment) bool) {
+func (t Times) All() iter.Seq[PointInTime] {
+	return func(yield func(PointInTime) bool) {
 		for _, b := range t.blocks {
-			for m := range momentsOf(b) {
+			for m := range pointsOf(b) {
 				if !yield(m) {
 					return
 				}
@@ -33,11 +33,11 @@ func (t Times) All() iter.Seq[Moment] {
 	}
 }
 
-// momentsOf yields the revision timestamps that are encoded in a block. It stops at the first
+// pointsOf yields the revision timestamps that are encoded in a block. It stops at the first
 // malformed varint.
-func momentsOf(b *kvdpb.RevisionTimes) iter.Seq[Moment] {
-	return func(yield func(Moment) bool) {
-		m, rest := Moment{b.GetRevision(), b.GetUnixMillis()}, b.GetMore()
+func pointsOf(b *kvdpb.RevisionTimes) iter.Seq[PointInTime] {
+	return func(yield func(PointInTime) bool) {
+		m, rest := PointInTime{b.GetRevision(), b.GetUnixMillis()}, b.GetMore()
 		for yield(m) {
 			revisions, n := binary.Uvarint(rest)
 			if n <= 0 {
@@ -47,17 +47,17 @@ func momentsOf(b *kvdpb.RevisionTimes) iter.Seq[Moment] {
 			if k <= 0 {
 				return
 			}
-			m, rest = Moment{m.Revision + int64(revisions), m.UnixMillis + later}, rest[n+k:]
+			m, rest = PointInTime{m.Revision + int64(revisions), m.UnixMillis + later}, rest[n+k:]
 		}
 	}
 }
 
 // Newest returns the timestamp of the highest revision. ok is false if there are no timestamps.
-func (t Times) Newest() (newest Moment, ok bool) {
+func (t Times) Newest() (newest PointInTime, ok bool) {
 	if len(t.blocks) == 0 {
 		return newest, false
 	}
-	for m := range momentsOf(t.blocks[len(t.blocks)-1]) {
+	for m := range pointsOf(t.blocks[len(t.blocks)-1]) {
 		newest = m
 	}
 	return newest, true
@@ -66,13 +66,13 @@ func (t Times) Newest() (newest Moment, ok bool) {
 // Of returns the timestamp that shows when a revision was created. Not every revision has its own
 // timestamp, so Of returns the first timestamp at or after that revision. ok is false if the
 // revision is outside the range that the timestamps cover.
-func (t Times) Of(revision int64) (first Moment, ok bool) {
+func (t Times) Of(revision int64) (first PointInTime, ok bool) {
 	i := sort.Search(len(t.blocks), func(i int) bool { return t.blocks[i].Revision > revision })
 	if i == 0 {
 		return first, false
 	}
 	for _, b := range t.blocks[i-1 : min(i+1, len(t.blocks))] {
-		for m := range momentsOf(b) {
+		for m := range pointsOf(b) {
 			if m.Revision >= revision {
 				return m, true
 			}
@@ -84,21 +84,21 @@ func (t Times) Of(revision int64) (first Moment, ok bool) {
 // lastCopied returns the last revision that came from a migration's source or from a backup, and
 // the time at which the cluster began to serve it. The cluster does not know when the copied
 // revisions were written, so any timestamps that it has for them are meaningless.
-func (v *View) lastCopied() Moment {
+func (v *View) lastCopied() PointInTime {
 	if v.standby != nil {
-		return Moment{Revision: math.MaxInt64}
+		return PointInTime{Revision: math.MaxInt64}
 	}
-	return Moment{v.origin.GetRevision() + v.origin.GetBump(), v.origin.GetAtMs()}
+	return PointInTime{v.origin.GetRevision() + v.origin.GetBump(), v.origin.GetAtMs()}
 }
 
 // Copied reports whether a revision came from a migration's source or from a backup, so that the
 // time of its write is unknown.
 func (v *View) Copied(revision int64) bool { return revision <= v.lastCopied().Revision }
 
-// Moments yields the timestamps that show when revisions were current in this cluster, oldest
+// PointsInTime yields the timestamps that show when revisions were current in this cluster, oldest
 // first. After a migration or a restore, they begin at the cutover. A standby has none.
-func (v *View) Moments() iter.Seq[Moment] {
-	return func(yield func(Moment) bool) {
+func (v *View) PointsInTime() iter.Seq[PointInTime] {
+	return func(yield func(PointInTime) bool) {
 		cutover, replaced := v.lastCopied(), false
 		for m := range v.times.All() {
 			if m.Revision <= cutover.Revision {
@@ -117,14 +117,14 @@ func (v *View) Moments() iter.Seq[Moment] {
 // At finds the revision that was the newest at the time at, and returns its timestamp. If a clock
 // was wrong or set back, so that the time could mean several revisions, At returns several. It
 // returns none if the time precedes all reliable timestamps. at and now are Unix milliseconds.
-func (v *View) At(at, now int64) (found []Moment) {
-	all := slices.Collect(v.Moments())
+func (v *View) At(at, now int64) (found []PointInTime) {
+	all := slices.Collect(v.PointsInTime())
 	readings := make([]int64, len(all))
 	for i, m := range all {
 		readings[i] = m.UnixMillis
 	}
 	for _, in := range timeutil.IntervalsAt(readings, at, now) {
-		var matches []Moment
+		var matches []PointInTime
 		for i := max(in.From, 0); i < in.To; i++ {
 			if readings[i] <= at && (i+1 == in.To || at < readings[i+1]) {
 				matches = append(matches, all[i])
@@ -141,13 +141,13 @@ func (v *View) At(at, now int64) (found []Moment) {
 }
 
 // with returns a copy of t with m appended, and the block that was created or modified.
-func (t Times) with(m Moment) (Times, *kvdpb.RevisionTimes) {
+func (t Times) with(m PointInTime) (Times, *kvdpb.RevisionTimes) {
 	newest, ok := t.Newest()
 	if ok && m.UnixMillis < newest.UnixMillis && newest.UnixMillis-m.UnixMillis < clockSmoothingMillis {
 		m.UnixMillis = newest.UnixMillis
 	}
 	last := len(t.blocks) - 1
-	if !ok || t.blocks[last].Count >= momentsInBlock {
+	if !ok || t.blocks[last].Count >= pointsInBlock {
 		b := &kvdpb.RevisionTimes{Revision: m.Revision, UnixMillis: m.UnixMillis}
 		return Times{append(slices.Clip(t.blocks), b)}, b
 	}

@@ -111,7 +111,7 @@ func (v *View) Peer(id uint64) *kvdpb.Member {
 // hexadecimal, as etcdctl shows it, if the member is unknown or has never started.
 func (v *View) Name(member uint64) string {
 	if name := v.Peer(member).GetName(); name != "" {
-		return printable.Line(name)
+		return printable.OneLine(name)
 	}
 	return fmt.Sprintf("%x", member)
 }
@@ -189,7 +189,8 @@ func (s *State) View(old *View, index uint64) *View {
 		MergedEntries:   s.Elastic.mergedEntries,
 	}
 	if old != nil {
-		if v.compactedBefore = old.compactedBefore; v.CompactRevision != old.CompactRevision {
+		v.compactedBefore = old.compactedBefore
+		if v.CompactRevision != old.CompactRevision {
 			before := old.CompactRevision
 			v.compactedBefore = &before
 		}

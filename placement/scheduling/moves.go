@@ -21,7 +21,7 @@ type mover func(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *
 
 // moveAll calls find for each fully replicated shard that has no operation in progress, and plans
 // the replica move that find returns. It stops when the limit on concurrent changes is reached.
-func (s *Plan) moveAll(find mover, reason string) {
+func (s *ShardPlan) moveAll(find mover, reason string) {
 	// Start at a different shard for each version of the shard map. Otherwise the same first shards
 	// would be moved again and again.
 	live := s.view.Map.Live()
@@ -42,7 +42,7 @@ func (s *Plan) moveAll(find mover, reason string) {
 
 // fullyReplicated reports whether a shard has the target number of replicas, all on members that
 // are alive and have not been removed.
-func (s *Plan) fullyReplicated(d *kvdpb.Descriptor) bool {
+func (s *ShardPlan) fullyReplicated(d *kvdpb.Descriptor) bool {
 	return len(d.Replicas) == s.target && s.target > 0 && !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
 		st := s.stateOf(r.Member)
 		return !st.belongs || !st.alive || r.Learner
@@ -51,7 +51,7 @@ func (s *Plan) fullyReplicated(d *kvdpb.Descriptor) bool {
 
 // inZone counts the shard's replicas in a zone, not including except. It returns 0 for the empty
 // zone name, because members without a zone do not share one.
-func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (n int) {
+func (s *ShardPlan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (n int) {
 	if zone == "" {
 		return 0
 	}
@@ -64,7 +64,7 @@ func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (
 }
 
 // SpreadZones is the rule that moves apart the replicas of a shard that share a zone.
-func (s *Plan) SpreadZones() {
+func (s *ShardPlan) SpreadZones() {
 	if len(s.commands) == 0 && !s.repairing && s.zoned && s.repairs() {
 		s.moveAll(s.moveAcrossZones, zonesReason)
 	}
@@ -72,7 +72,7 @@ func (s *Plan) SpreadZones() {
 
 // moveAcrossZones is a mover that moves a replica from the zone with the most replicas of the shard
 // to a zone with fewer.
-func (s *Plan) moveAcrossZones(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
+func (s *ShardPlan) moveAcrossZones(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
 	if !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return s.inZone(d, s.stateOf(r.Member).zone, r) > 0 }) {
 		return nil, nil
 	}
@@ -92,7 +92,7 @@ func (s *Plan) moveAcrossZones(d *kvdpb.Descriptor, canReceive func(*memberState
 // moveToBalance is a mover that moves a replica from the most loaded member to the least loaded
 // one. The destination must hold at least two replicas fewer than the source, and the move must not
 // put more of the shard's replicas into one zone.
-func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
+func (s *ShardPlan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
 	most := 0
 	for _, r := range d.Replicas {
 		giver := s.stateOf(r.Member)
@@ -117,7 +117,7 @@ func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) 
 // from members above the mean count to members below it. Other moves wait while such a member is
 // being filled, because later moves would make up for most of them. That saves a tenth of the
 // copies after members have joined.
-func (s *Plan) EvenCounts() {
+func (s *ShardPlan) EvenCounts() {
 	if len(s.commands) > 0 || s.repairing || s.sameCounts() || !s.balances() {
 		return
 	}
@@ -142,7 +142,7 @@ func (s *Plan) EvenCounts() {
 // Even reports whether the replicas are balanced. Without zones, that means that the members'
 // replica counts differ by at most one. With zones, it means that no move would improve the spread
 // over zones or the counts.
-func (s *Plan) Even() bool {
+func (s *ShardPlan) Even() bool {
 	same := s.sameCounts()
 	if !s.zoned {
 		return same
@@ -158,7 +158,7 @@ func (s *Plan) Even() bool {
 }
 
 // sameCounts reports whether the replica counts of the live members differ by at most one.
-func (s *Plan) sameCounts() bool {
+func (s *ShardPlan) sameCounts() bool {
 	most := 0
 	for _, st := range s.members {
 		if st.belongs && st.alive && !st.learner {
@@ -175,7 +175,7 @@ func (s *Plan) sameCounts() bool {
 
 // Relieve is the rule that moves replicas off the members that are short of space, always from the
 // fullest member that can be helped. Package capacity explains why these moves come to an end.
-func (s *Plan) Relieve() {
+func (s *ShardPlan) Relieve() {
 	if len(s.commands) > 0 || !s.balances() || len(s.receivers) <= s.target || s.budget <= 0 || !s.measure() {
 		return
 	}
@@ -186,7 +186,8 @@ func (s *Plan) Relieve() {
 	}
 	// Restore the spread over zones first, without the usual delay. Otherwise these moves would
 	// fill a zone that has returned with replicas that do not improve the spread.
-	if s.SpreadZones(); len(s.commands) > 0 {
+	s.SpreadZones()
+	if len(s.commands) > 0 {
 		return
 	}
 	movable := s.movableBySize()
@@ -209,7 +210,7 @@ func (s *Plan) Relieve() {
 // movableBySize lists the shards whose replica may leave each member. The largest come first, so
 // that few shards are separated from the sequencer. A replica stays on the member that an operator
 // has chosen as its owner.
-func (s *Plan) movableBySize() map[uint64][]*kvdpb.Descriptor {
+func (s *ShardPlan) movableBySize() map[uint64][]*kvdpb.Descriptor {
 	shards := slices.Clone(s.view.Map.Live())
 	slices.SortStableFunc(shards, func(a, b *kvdpb.Descriptor) int { return cmp.Compare(s.space.Shards[b.Shard], s.space.Shards[a.Shard]) })
 	movable := map[uint64][]*kvdpb.Descriptor{}
@@ -228,7 +229,7 @@ func (s *Plan) movableBySize() map[uint64][]*kvdpb.Descriptor {
 
 // pickRelief returns the first of the shards whose move would relieve the giver, and its emptiest
 // receiver with fewer than limit incoming replicas. to is nil if there is no such move.
-func (s *Plan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor, limit int) (_ *kvdpb.Descriptor, to *memberState) {
+func (s *ShardPlan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor, limit int) (_ *kvdpb.Descriptor, to *memberState) {
 	receivers := slices.DeleteFunc(slices.Clone(s.receivers), func(st *memberState) bool {
 		return !st.alive || st.incoming >= limit || !s.capacity.MayRelieve(giver.id, st.id)
 	})
@@ -250,7 +251,7 @@ func (s *Plan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor, limit 
 
 // CanMove reports whether a replica may move between two members because of load. Repairs, zones
 // and disk space come first.
-func (s *Plan) CanMove(shard, from, to uint64) bool {
+func (s *ShardPlan) CanMove(shard, from, to uint64) bool {
 	d := s.view.Map.ByID(shard)
 	if d == nil || s.repairing || !s.balances() {
 		return false
@@ -265,7 +266,7 @@ func (s *Plan) CanMove(shard, from, to uint64) bool {
 }
 
 // Reserve adds a move to the plan, unless CanMove or the limits on concurrent copies forbid it.
-func (s *Plan) Reserve(shard, from, to uint64) bool {
+func (s *ShardPlan) Reserve(shard, from, to uint64) bool {
 	if len(s.commands) >= s.budget || s.stateOf(to).incoming >= maxIncoming || !s.CanMove(shard, from, to) {
 		return false
 	}
@@ -276,7 +277,7 @@ func (s *Plan) Reserve(shard, from, to uint64) bool {
 
 // Reserved returns the command that starts a shard's reserved move, or nil. The placement group
 // rejects the command if the shard's replicas have changed since.
-func (s *Plan) Reserved(shard uint64) *kvdpb.PlacementCommand {
+func (s *ShardPlan) Reserved(shard uint64) *kvdpb.PlacementCommand {
 	for _, c := range s.commands {
 		if c.GetAddReplica().GetShard() == shard {
 			return c

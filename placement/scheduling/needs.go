@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Need is a change of replicas that has not started.
-type Need struct {
+// ShardNeed is a change of replicas that has not started.
+type ShardNeed struct {
 	// Shard is 0 if the need concerns no particular shard.
 	Shard uint64
 	// What and Reason describe the change. Obstacle says why it cannot start. It is empty if the
@@ -28,7 +28,7 @@ const (
 )
 
 // Needs lists the changes that the cluster needs, for operators. Call it after all rules.
-func (s *Plan) Needs() (needs []Need) {
+func (s *ShardPlan) Needs() (needs []ShardNeed) {
 	starts := map[uint64]bool{}
 	for _, c := range s.commands {
 		starts[cmp.Or(c.GetAddReplica().GetShard(), c.GetRemoveReplica().GetShard())] = true
@@ -36,41 +36,42 @@ func (s *Plan) Needs() (needs []Need) {
 	alive := func(st *memberState) bool { return st.alive }
 	crowded := false
 	for _, d := range s.view.Map.Live() {
-		var need Need
+		var need ShardNeed
 		if clusterstate.Doing(s.view.Map, d) != "" {
 			continue
 		} else if p, ok := s.examine(d); ok {
 			need = s.repairNeed(&p)
 		} else if learner := s.learnerWithout(d); learner != nil {
-			need = Need{What: "add a replica", Reason: learnerReason, Obstacle: s.learnerObstacle(d, learner), Urgent: true}
+			need = ShardNeed{What: "add a replica", Reason: learnerReason, Obstacle: s.learnerObstacle(d, learner), Urgent: true}
 		} else if !s.zoned || !s.fullyReplicated(d) {
 			continue
 		} else if _, to := s.moveAcrossZones(d, alive); to != nil {
-			crowded, need = true, Need{What: "spread replicas over zones", Reason: zonesReason, Obstacle: s.zonesObstacle(d)}
+			crowded, need = true, ShardNeed{What: "spread replicas over zones", Reason: zonesReason, Obstacle: s.zonesObstacle(d)}
 		} else {
 			continue
 		}
-		if need.Shard = d.Shard; starts[d.Shard] {
+		need.Shard = d.Shard
+		if starts[d.Shard] {
 			need.Obstacle = ""
 		}
 		needs = append(needs, need)
 	}
 	needs = append(needs, s.reliefNeeds()...)
 	if s.starts(countsReason) {
-		needs = append(needs, Need{What: "even out replica counts", Reason: countsReason})
+		needs = append(needs, ShardNeed{What: "even out replica counts", Reason: countsReason})
 	} else if !crowded && !s.Even() {
-		needs = append(needs, Need{What: "even out replica counts", Reason: countsReason, Obstacle: s.countsObstacle()})
+		needs = append(needs, ShardNeed{What: "even out replica counts", Reason: countsReason, Obstacle: s.countsObstacle()})
 	}
 	return needs
 }
 
 // starts reports whether the plan has a command with the given reason.
-func (s *Plan) starts(reason string) bool {
+func (s *ShardPlan) starts(reason string) bool {
 	return slices.ContainsFunc(s.commands, func(c *kvdpb.PlacementCommand) bool { return s.reasons[c] == reason })
 }
 
 // learnerWithout returns a learner that needs a replica of the shard before its promotion, or nil.
-func (s *Plan) learnerWithout(d *kvdpb.Descriptor) *memberState {
+func (s *ShardPlan) learnerWithout(d *kvdpb.Descriptor) *memberState {
 	for _, st := range s.learners {
 		if s.planned > s.target && d.ReplicaOn(st.id) == nil {
 			return st
@@ -79,7 +80,7 @@ func (s *Plan) learnerWithout(d *kvdpb.Descriptor) *memberState {
 	return nil
 }
 
-func (s *Plan) learnerObstacle(d *kvdpb.Descriptor, learner *memberState) string {
+func (s *ShardPlan) learnerObstacle(d *kvdpb.Descriptor, learner *memberState) string {
 	switch {
 	case !s.repairs():
 		return repairOffObstacle
@@ -93,9 +94,9 @@ func (s *Plan) learnerObstacle(d *kvdpb.Descriptor, learner *memberState) string
 
 // reliefNeeds lists the members that are short of space, if a move would help them. Members that
 // are about equally full need no move.
-func (s *Plan) reliefNeeds() (needs []Need) {
+func (s *ShardPlan) reliefNeeds() (needs []ShardNeed) {
 	if s.starts(spaceReason) {
-		return []Need{{What: "move replicas to emptier members", Reason: spaceReason, Urgent: true}}
+		return []ShardNeed{{What: "move replicas to emptier members", Reason: spaceReason, Urgent: true}}
 	}
 	if len(s.receivers) <= s.target || !s.measure() || !s.capacity.Crowded() {
 		return nil
@@ -108,15 +109,15 @@ func (s *Plan) reliefNeeds() (needs []Need) {
 	}
 	for _, st := range s.receivers {
 		if _, to := s.pickRelief(st, movable[st.id], math.MaxInt); to != nil {
-			needs = append(needs, Need{What: "move replicas off " + s.view.Name(st.id), Reason: "the member is short of disk space",
+			needs = append(needs, ShardNeed{What: "move replicas off " + s.view.Name(st.id), Reason: "the member is short of disk space",
 				Obstacle: obstacle, Urgent: true})
 		}
 	}
 	return needs
 }
 
-func (s *Plan) repairNeed(p *repairCandidate) Need {
-	need, copies := Need{What: "add a replica", Reason: s.countReason(p), Urgent: true}, true
+func (s *ShardPlan) repairNeed(p *repairCandidate) ShardNeed {
+	need, copies := ShardNeed{What: "add a replica", Reason: s.countReason(p), Urgent: true}, true
 	switch {
 	case p.departing != nil:
 		need.What, need.Reason = "replace a replica", s.view.Name(p.departing.Member)+" is being removed"
@@ -151,7 +152,7 @@ func (s *Plan) repairNeed(p *repairCandidate) Need {
 	return need
 }
 
-func (s *Plan) zonesObstacle(d *kvdpb.Descriptor) string {
+func (s *ShardPlan) zonesObstacle(d *kvdpb.Descriptor) string {
 	_, to := s.moveAcrossZones(d, func(st *memberState) bool { return st.alive && s.leavesHeadroom(d, st) })
 	switch {
 	case !s.repairs():
@@ -166,7 +167,7 @@ func (s *Plan) zonesObstacle(d *kvdpb.Descriptor) string {
 	return busyObstacle
 }
 
-func (s *Plan) countsObstacle() string {
+func (s *ShardPlan) countsObstacle() string {
 	switch {
 	case !s.balances():
 		return balanceOffObstacle
@@ -178,8 +179,8 @@ func (s *Plan) countsObstacle() string {
 	return "no move is allowed: disk space, load, a preferred owner or a member that is down keeps the replicas in place"
 }
 
-// Wait describes a copy that a shard needs, and for which no member has the space.
-type Wait struct {
+// WaitingCopy describes a copy that a shard needs, and for which no member has the space.
+type WaitingCopy struct {
 	Shard  uint64
 	Reason string
 	// ForZones is set if the shard has all its replicas, but in too few zones.
@@ -187,8 +188,8 @@ type Wait struct {
 }
 
 // NeedsCopies reports whether any shard waits for a repair or for a move to another zone that a
-// member could receive if it had the space. It does not call Plan.Space.
-func (s *Plan) NeedsCopies() bool {
+// member could receive if it had the space. It does not call ShardPlan.Space.
+func (s *ShardPlan) NeedsCopies() bool {
 	return slices.ContainsFunc(s.view.Map.Live(), func(d *kvdpb.Descriptor) bool {
 		candidates, _ := s.candidates(d)
 		return len(candidates) > 0
@@ -196,7 +197,7 @@ func (s *Plan) NeedsCopies() bool {
 }
 
 // Waiting lists the repairs and the moves to another zone that cannot start for lack of space.
-func (s *Plan) Waiting() (all []Wait) {
+func (s *ShardPlan) Waiting() (all []WaitingCopy) {
 	for _, d := range s.view.Map.Live() {
 		if wait, waits := s.waitsForSpace(d); waits {
 			all = append(all, wait)
@@ -207,11 +208,11 @@ func (s *Plan) Waiting() (all []Wait) {
 
 // waitsForSpace reports whether a shard needs a copy for which no member has the space. The status
 // and the list of operations both use it, so that they agree.
-func (s *Plan) waitsForSpace(d *kvdpb.Descriptor) (Wait, bool) {
+func (s *ShardPlan) waitsForSpace(d *kvdpb.Descriptor) (WaitingCopy, bool) {
 	candidates, forZones := s.candidates(d)
 	if len(candidates) == 0 || !s.measure() || s.Reserved(d.Shard) != nil ||
 		slices.ContainsFunc(candidates, func(st *memberState) bool { return !s.capacity.Measured(st.id) || s.fits(d, st) }) {
-		return Wait{}, false
+		return WaitingCopy{}, false
 	}
 	reason := "no member has the space for a new replica"
 	if forZones {
@@ -219,12 +220,12 @@ func (s *Plan) waitsForSpace(d *kvdpb.Descriptor) (Wait, bool) {
 	} else if s.onlyHandsOver(d) {
 		reason = "the data of the member that is being removed does not fit on the other members"
 	}
-	return Wait{d.Shard, reason, forZones}, true
+	return WaitingCopy{d.Shard, reason, forZones}, true
 }
 
 // candidates returns the members that could receive the copy that a shard needs, whatever their
 // space. It returns none if the shard needs no copy, or has an operation in progress.
-func (s *Plan) candidates(d *kvdpb.Descriptor) (members []*memberState, forZones bool) {
+func (s *ShardPlan) candidates(d *kvdpb.Descriptor) (members []*memberState, forZones bool) {
 	if !s.repairs() || clusterstate.Doing(s.view.Map, d) != "" {
 		return nil, false
 	}

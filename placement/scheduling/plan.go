@@ -41,7 +41,7 @@ type memberState struct {
 	incoming int
 }
 
-// Plan holds a snapshot of the cluster's members and replicas, and the replica changes that were
+// ShardPlan holds a snapshot of the cluster's members and replicas, and the replica changes that were
 // decided from that snapshot.
 //
 // Each rule adds its commands to the plan. A rule does nothing if an earlier one has added any,
@@ -50,7 +50,7 @@ type memberState struct {
 //
 // Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
 // the cluster has at most Settings.MaxChanges changes per [changesMembers] members.
-type Plan struct {
+type ShardPlan struct {
 	// MayReturn reports whether a removed member that is down may still come back with its data.
 	// Its replicas are then treated like those of a member that is gone. MayReturn may be nil.
 	MayReturn func(member uint64) bool
@@ -64,7 +64,7 @@ type Plan struct {
 	Occupied map[uint64]bool
 
 	space    *replication.Space
-	capacity *capacity.Cluster
+	capacity *capacity.Capacity
 	view     *clusterstate.View
 	members  map[uint64]*memberState
 	// receivers are the members that may receive replicas, in ascending order of replica count.
@@ -86,13 +86,13 @@ type Plan struct {
 }
 
 // Reason explains to operators why the plan adds or removes a replica.
-func (s *Plan) Reason(command *kvdpb.PlacementCommand) string { return s.reasons[command] }
+func (s *ShardPlan) Reason(command *kvdpb.PlacementCommand) string { return s.reasons[command] }
 
-// NewPlan builds a Plan from a snapshot of the cluster state. alive(id) reports whether a member is
+// NewShardPlan builds a ShardPlan from a snapshot of the cluster state. alive(id) reports whether a member is
 // connected. gone(id) reports whether a member has been disconnected for so long that its replicas
 // should be rebuilt elsewhere.
-func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
-	s := &Plan{
+func NewShardPlan(v *clusterstate.View, alive, gone func(uint64) bool) *ShardPlan {
+	s := &ShardPlan{
 		view: v, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
 		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)), reasons: map[*kvdpb.PlacementCommand]string{},
 	}
@@ -126,7 +126,7 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 
 // count adds a shard's replica change in progress, if any, to the plan: it reduces the budget of
 // concurrent changes and adjusts the counts of the members involved.
-func (s *Plan) count(d *kvdpb.Descriptor) {
+func (s *ShardPlan) count(d *kvdpb.Descriptor) {
 	r := d.Changing()
 	if r == nil {
 		return
@@ -149,7 +149,7 @@ func (s *Plan) count(d *kvdpb.Descriptor) {
 }
 
 // stateOf returns the state of a member. An unknown member counts as dead.
-func (s *Plan) stateOf(member uint64) *memberState {
+func (s *ShardPlan) stateOf(member uint64) *memberState {
 	st := s.members[member]
 	if st == nil {
 		st = &memberState{id: member}
@@ -158,13 +158,13 @@ func (s *Plan) stateOf(member uint64) *memberState {
 	return st
 }
 
-func (s *Plan) sortReceivers() {
+func (s *ShardPlan) sortReceivers() {
 	slices.SortFunc(s.receivers, func(a, b *memberState) int {
 		return cmp.Or(cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.id, b.id))
 	})
 }
 
-func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica, reason string) {
+func (s *ShardPlan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica, reason string) {
 	c := &kvdpb.AddReplica{Shard: d.Shard, Config: d.Config, Member: to.id}
 	if d.ReplicaOn(to.id) == nil {
 		to.replicas++
@@ -181,19 +181,19 @@ func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica
 	s.queue(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddReplica{AddReplica: c}}, reason)
 }
 
-func (s *Plan) remove(d *kvdpb.Descriptor, r *kvdpb.Replica, reason string) {
+func (s *ShardPlan) remove(d *kvdpb.Descriptor, r *kvdpb.Replica, reason string) {
 	s.release(d, r)
 	s.sortReceivers()
 	s.queue(clusterstate.Removal(d, r), reason)
 }
 
-func (s *Plan) queue(command *kvdpb.PlacementCommand, reason string) {
+func (s *ShardPlan) queue(command *kvdpb.PlacementCommand, reason string) {
 	s.commands = append(s.commands, command)
 	s.reasons[command] = reason
 }
 
 // release records that a replica will leave its member.
-func (s *Plan) release(d *kvdpb.Descriptor, r *kvdpb.Replica) {
+func (s *ShardPlan) release(d *kvdpb.Descriptor, r *kvdpb.Replica) {
 	s.stateOf(r.Member).replicas--
 	if s.capacity != nil {
 		s.capacity.Remove(r.Member, s.capacity.Shard(d.Shard))
@@ -201,7 +201,7 @@ func (s *Plan) release(d *kvdpb.Descriptor, r *kvdpb.Replica) {
 }
 
 // Commands returns the commands that the rules have added so far.
-func (s *Plan) Commands() []*kvdpb.PlacementCommand { return s.commands }
+func (s *ShardPlan) Commands() []*kvdpb.PlacementCommand { return s.commands }
 
 const (
 	zonesReason   = "several of the shard's replicas share a zone"
@@ -210,18 +210,20 @@ const (
 	countsReason  = "the members have uneven numbers of replicas"
 )
 
-func (s *Plan) repairs() bool { return clusterstate.OrDefault(s.view.Settings.Repair, true) }
+func (s *ShardPlan) repairs() bool { return clusterstate.OrDefault(s.view.Settings.Repair, true) }
 
-func (s *Plan) balances() bool { return clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) }
+func (s *ShardPlan) balances() bool {
+	return clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true)
+}
 
 // idle reports whether no operation holds a shard.
-func (s *Plan) idle(d *kvdpb.Descriptor) bool {
+func (s *ShardPlan) idle(d *kvdpb.Descriptor) bool {
 	return clusterstate.Doing(s.view.Map, d) == "" && !s.Occupied[d.Shard]
 }
 
 // Absorb counts the merge of a shard into its left neighbor as finished: the shard's replicas no
 // longer add to their members' replica counts. Call it at most once per shard.
-func (s *Plan) Absorb(shard uint64) {
+func (s *ShardPlan) Absorb(shard uint64) {
 	d := s.view.Map.ByID(shard)
 	if d == nil {
 		return
@@ -239,7 +241,7 @@ func (s *Plan) Absorb(shard uint64) {
 // finishMerges counts the moves that the merges have yet to start as finished, so that no move for
 // disk space is undone when they are. Call it only after the merges and the repairs have had their
 // turn, because it sets aside the space that they use.
-func (s *Plan) finishMerges() {
+func (s *ShardPlan) finishMerges() {
 	live := s.view.Map.Live()
 	for _, right := range s.absorbed {
 		i := slices.Index(live, right)
@@ -263,12 +265,12 @@ func (s *Plan) finishMerges() {
 
 // Fits reports whether a member has the space for a copy of a shard. known is false if the member
 // has not reported its space.
-func (s *Plan) Fits(d *kvdpb.Descriptor, member uint64) (fits, known bool) {
+func (s *ShardPlan) Fits(d *kvdpb.Descriptor, member uint64) (fits, known bool) {
 	return s.fits(d, s.stateOf(member)), !s.measure() || s.capacity.Measured(member)
 }
 
 // MoveToMerge adds the move of an absorbed shard's replica to the plan, and returns its command.
-func (s *Plan) MoveToMerge(d *kvdpb.Descriptor, from, to uint64) *kvdpb.PlacementCommand {
+func (s *ShardPlan) MoveToMerge(d *kvdpb.Descriptor, from, to uint64) *kvdpb.PlacementCommand {
 	s.stateOf(from).replicas++ // an absorbed shard counts on neither member
 	s.stateOf(to).replicas--
 	s.add(d, s.stateOf(to), d.ReplicaOn(from), "a merge needs both shards on the same members")

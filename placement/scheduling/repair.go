@@ -25,7 +25,7 @@ type repairCandidate struct {
 }
 
 // examine classifies the replicas of a shard. ok is false if the shard needs no repair.
-func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
+func (s *ShardPlan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
 	p.Descriptor = d
 	for _, r := range d.Replicas {
 		st := s.stateOf(r.Member)
@@ -49,7 +49,7 @@ func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
 }
 
 // examineNonVoting classifies a replica that was added to a learner.
-func (s *Plan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
+func (s *ShardPlan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 	switch st := s.stateOf(r.Member); {
 	case !st.belongs, st.gone, st.learner && s.planned == s.target, s.view.Corrupt(p.Shard, r.Member):
 		p.needless = r
@@ -70,7 +70,7 @@ func (s *Plan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 //   - A removed member whose data does not fit elsewhere loses no replica until it is gone.
 //   - An over-replicated shard loses a replica.
 //   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
-func (s *Plan) Repair() {
+func (s *ShardPlan) Repair() {
 	s.markRemovals()
 	s.limitRise()
 	if len(s.commands) > 0 || !s.repairs() {
@@ -97,14 +97,14 @@ func (s *Plan) Repair() {
 
 // weakenedByDeadVoters reports whether a shard would survive more failures if its voters on removed
 // members that are down were dropped.
-func (s *Plan) weakenedByDeadVoters(d *kvdpb.Descriptor) bool {
+func (s *ShardPlan) weakenedByDeadVoters(d *kvdpb.Descriptor) bool {
 	all, dead := replication.Voters(d, func(uint64) bool { return true }), replication.Voters(d, s.dead)
 	left := replication.Tolerates(all) - dead
 	return left >= 0 && left < replication.Tolerates(all-dead)
 }
 
 // dead reports whether a member was removed, is down, and is not expected to return.
-func (s *Plan) dead(member uint64) bool {
+func (s *ShardPlan) dead(member uint64) bool {
 	st := s.stateOf(member)
 	return !st.belongs && !st.alive && !s.view.AwaitsSpace(member) && (s.MayReturn == nil || !s.MayReturn(member))
 }
@@ -112,7 +112,7 @@ func (s *Plan) dead(member uint64) bool {
 // followMembership plans the changes that a promotion or the removal of a dead member waits for.
 // They copy no data, so they do not queue behind the copies in progress. It returns false if the
 // shard needs no such change.
-func (s *Plan) followMembership(p *repairCandidate) bool {
+func (s *ShardPlan) followMembership(p *repairCandidate) bool {
 	dead := p.departing != nil && s.dead(p.departing.Member)
 	switch {
 	case !dead && p.promoted == nil && p.needless == nil:
@@ -130,7 +130,7 @@ func (s *Plan) followMembership(p *repairCandidate) bool {
 	return true
 }
 
-func (s *Plan) repairShard(p *repairCandidate) {
+func (s *ShardPlan) repairShard(p *repairCandidate) {
 	out := cmp.Or(p.departing, p.gone)
 	to := s.pickReceiver(p.Descriptor, out)
 	switch {
@@ -158,15 +158,15 @@ func (s *Plan) repairShard(p *repairCandidate) {
 	}
 }
 
-func (s *Plan) countReason(p *repairCandidate) string {
+func (s *ShardPlan) countReason(p *repairCandidate) string {
 	return fmt.Sprintf("the shard's replica count is %d and should be %d", p.staying, s.target)
 }
 
 // survives reports whether the shard has the quorum to remove the replica r, whose member is down.
 // A majority of the shard's voters must be running, where r still counts toward the total.
 // Otherwise the shard has to wait until r's member returns.
-func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
-	all, up := voters(d), 0
+func (s *ShardPlan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
+	all, up := votingReplicas(d), 0
 	for _, o := range all {
 		if o != r && s.stateOf(o.Member).alive {
 			up++
@@ -175,8 +175,8 @@ func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return replication.IsQuorum(up, len(all))
 }
 
-// voters returns a shard's replicas without those that were added to learners.
-func voters(d *kvdpb.Descriptor) []*kvdpb.Replica {
+// votingReplicas returns a shard's replicas without those that were added to learners.
+func votingReplicas(d *kvdpb.Descriptor) []*kvdpb.Replica {
 	if !slices.ContainsFunc(d.Replicas, (*kvdpb.Replica).GetLearner) {
 		return d.Replicas
 	}
@@ -184,7 +184,7 @@ func voters(d *kvdpb.Descriptor) []*kvdpb.Replica {
 }
 
 // pickLearner returns a learner that should receive a replica of the shard now, or nil.
-func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
+func (s *ShardPlan) pickLearner(d *kvdpb.Descriptor) *memberState {
 	for _, st := range s.learners {
 		if s.planned > s.target && st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil && !s.exceedsQuota(d, st) {
 			return st
@@ -203,7 +203,7 @@ func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
 //
 // It skips the members on which the shard does not fit. If it fits nowhere, the repair waits (see
 // Plan.Waiting). Members that were not measured, or on which a copy has failed, come last.
-func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
+func (s *ShardPlan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
 	fewest, choice := len(d.Replicas)+1, s.fitsElsewhere(d)
 	for _, st := range s.receivers {
 		if !st.alive || d.ReplicaOn(st.id) != nil || !s.fits(d, st) || choice && !s.promising(d, st) {
@@ -214,7 +214,8 @@ func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *member
 			fewest, to = n, nil
 		}
 		if n == fewest && st.incoming < maxIncoming && (to == nil || s.rank(d, st) < s.rank(d, to)) {
-			if to = st; n == 0 && s.rank(d, st) == 0 {
+			to = st
+			if n == 0 && s.rank(d, st) == 0 {
 				break
 			}
 		}
@@ -223,20 +224,20 @@ func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *member
 }
 
 // hasReceiver reports whether a member could take a replica of the shard, ignoring maxIncoming.
-func (s *Plan) hasReceiver(d *kvdpb.Descriptor) bool {
+func (s *ShardPlan) hasReceiver(d *kvdpb.Descriptor) bool {
 	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil })
 }
 
 // surplus returns the best replica of the shard to remove. It prefers a replica on a member that is
 // down. Otherwise it picks the most loaded member in the zones that have the most replicas of the
 // shard.
-func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
-	for _, r := range voters(d) {
+func (s *ShardPlan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
+	for _, r := range votingReplicas(d) {
 		if !s.stateOf(r.Member).alive {
 			return r
 		}
 	}
-	return slices.MaxFunc(voters(d), func(a, b *kvdpb.Replica) int {
+	return slices.MaxFunc(votingReplicas(d), func(a, b *kvdpb.Replica) int {
 		x, y := s.stateOf(a.Member), s.stateOf(b.Member)
 		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)),
 			cmp.Compare(s.pressure(x), s.pressure(y)), cmp.Compare(x.replicas, y.replicas))

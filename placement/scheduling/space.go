@@ -13,7 +13,7 @@ import (
 
 // measure loads the members' disk space, and subtracts the copies that have yet to arrive. It
 // returns false if the plan has no way to measure.
-func (s *Plan) measure() bool {
+func (s *ShardPlan) measure() bool {
 	if s.Space == nil || s.space != nil {
 		return s.space != nil
 	}
@@ -23,7 +23,7 @@ func (s *Plan) measure() bool {
 }
 
 // fits reports whether a repair may copy a shard to a member.
-func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
+func (s *ShardPlan) fits(d *kvdpb.Descriptor, st *memberState) bool {
 	if !s.measure() {
 		return true
 	}
@@ -36,7 +36,7 @@ func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
 // onlyHandsOver reports whether a shard has enough running voters, and needs a copy only because
 // one of their members is being removed. While that removal waits for space, a member that is down
 // counts until it is gone, so that a restart does not fill the other members' disks.
-func (s *Plan) onlyHandsOver(d *kvdpb.Descriptor) bool {
+func (s *ShardPlan) onlyHandsOver(d *kvdpb.Descriptor) bool {
 	waits := slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return s.view.AwaitsSpace(r.Member) })
 	counts := func(id uint64) bool { return s.stateOf(id).alive || waits && !s.stateOf(id).gone }
 	return slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return !s.stateOf(r.Member).belongs }) &&
@@ -45,7 +45,7 @@ func (s *Plan) onlyHandsOver(d *kvdpb.Descriptor) bool {
 
 // failed reports whether a copy of the shard was stuck on the member recently, or whether stuck
 // copies keep the member from receiving another.
-func (s *Plan) failed(d *kvdpb.Descriptor, st *memberState) bool {
+func (s *ShardPlan) failed(d *kvdpb.Descriptor, st *memberState) bool {
 	if !s.measure() {
 		return false
 	}
@@ -59,7 +59,7 @@ func (s *Plan) failed(d *kvdpb.Descriptor, st *memberState) bool {
 }
 
 // rank orders the members by how full they would be with a replica of a shard.
-func (s *Plan) rank(d *kvdpb.Descriptor, st *memberState) int {
+func (s *ShardPlan) rank(d *kvdpb.Descriptor, st *memberState) int {
 	if !s.measure() {
 		return 0
 	}
@@ -67,7 +67,7 @@ func (s *Plan) rank(d *kvdpb.Descriptor, st *memberState) int {
 }
 
 // pressure returns the fullness of a member that is short of space, and otherwise 0.
-func (s *Plan) pressure(st *memberState) float64 {
+func (s *ShardPlan) pressure(st *memberState) float64 {
 	if !s.measure() {
 		return 0
 	}
@@ -75,29 +75,29 @@ func (s *Plan) pressure(st *memberState) float64 {
 }
 
 // allows reports whether space permits a move that only evens out replica counts.
-func (s *Plan) allows(d *kvdpb.Descriptor, from, to *memberState) bool {
+func (s *ShardPlan) allows(d *kvdpb.Descriptor, from, to *memberState) bool {
 	return !s.measure() || s.capacity.Allows(from.id, to.id, s.capacity.Shard(d.Shard))
 }
 
 // exceedsQuota reports whether a copy would leave no space for writes in the receiver's quota.
-func (s *Plan) exceedsQuota(d *kvdpb.Descriptor, st *memberState) bool {
+func (s *ShardPlan) exceedsQuota(d *kvdpb.Descriptor, st *memberState) bool {
 	return s.measure() && !s.capacity.FitsQuota(st.id, s.capacity.Shard(d.Shard))
 }
 
 // promising reports whether a member is known to have the space for a shard, and no copy of the
 // shard has failed there.
-func (s *Plan) promising(d *kvdpb.Descriptor, st *memberState) bool {
+func (s *ShardPlan) promising(d *kvdpb.Descriptor, st *memberState) bool {
 	return !s.measure() || s.capacity.Measured(st.id) && s.fits(d, st) && !s.failed(d, st)
 }
 
 // fitsElsewhere reports whether a running member without a replica of the shard is promising.
-func (s *Plan) fitsElsewhere(d *kvdpb.Descriptor) bool {
+func (s *ShardPlan) fitsElsewhere(d *kvdpb.Descriptor) bool {
 	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil && s.promising(d, st) })
 }
 
 // leavesHeadroom is a stricter version of fits, for copies that are not repairs. A move that
 // restores the spread over zones needs no more space than a repair.
-func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
+func (s *ShardPlan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
 	if !s.measure() {
 		return true
 	}
@@ -106,7 +106,7 @@ func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
 }
 
 // spreads reports whether a move to the member can spread the shard's replicas over more zones.
-func (s *Plan) spreads(d *kvdpb.Descriptor, st *memberState) bool {
+func (s *ShardPlan) spreads(d *kvdpb.Descriptor, st *memberState) bool {
 	return st.zone != "" && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
 		return s.inZone(d, s.stateOf(r.Member).zone, r) > s.inZone(d, st.zone, r)
 	})
@@ -115,7 +115,7 @@ func (s *Plan) spreads(d *kvdpb.Descriptor, st *memberState) bool {
 // CancelStuck is the rule that cancels the copies that wait for disk space or make no progress, so
 // that they are planned again. A repair for which there is no better place continues, but no longer
 // counts toward the limit on concurrent changes.
-func (s *Plan) CancelStuck() {
+func (s *ShardPlan) CancelStuck() {
 	for _, d := range s.view.Map.Live() {
 		r := d.Changing()
 		if !r.GetJoining() || !s.measure() || !s.stuck(d, r) {
@@ -133,14 +133,14 @@ func (s *Plan) CancelStuck() {
 
 // stuck reports whether a joining replica's copy has stopped. A member below its reserve pauses
 // its replicas, and then reports no copy. A learner's replica has nowhere else to go.
-func (s *Plan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
+func (s *ShardPlan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return s.space.Stopped(replication.Copy{Shard: d.Shard, Member: r.Member}) || !r.Learner && s.space.Disks[r.Member].Free < 0
 }
 
 // markRemovals records which removals wait for space (see View.AwaitsSpace). A member that is down
 // reports no space, so a mark stays as it is during an outage. It ends once the removed member is
 // gone.
-func (s *Plan) markRemovals() {
+func (s *ShardPlan) markRemovals() {
 	waiting := sync.OnceValue(s.Waiting)
 	for _, m := range s.view.Departing {
 		awaits := m.AwaitsSpace
@@ -149,7 +149,7 @@ func (s *Plan) markRemovals() {
 			awaits = false
 		case st.alive && s.measure():
 			complete := !slices.ContainsFunc(s.receivers, func(o *memberState) bool { return !o.alive || !s.capacity.Measured(o.id) })
-			awaits = awaits && !complete || complete && s.capacity.Shortfall(m.Id) > 0 || slices.ContainsFunc(waiting(), func(w Wait) bool {
+			awaits = awaits && !complete || complete && s.capacity.Shortfall(m.Id) > 0 || slices.ContainsFunc(waiting(), func(w WaitingCopy) bool {
 				return !w.ForZones && s.view.Map.ByID(w.Shard).VoterOn(m.Id) != nil
 			})
 		}
@@ -161,16 +161,16 @@ func (s *Plan) markRemovals() {
 
 // riseBlocked reports whether a shard cannot get its fourth replica for lack of space, although all
 // members are running. That happens if a higher replica count was set, and then reset.
-func (s *Plan) riseBlocked() bool {
-	small := func(d *kvdpb.Descriptor) bool { return len(voters(d)) == clusterstate.DefaultReplicas }
+func (s *ShardPlan) riseBlocked() bool {
+	small := func(d *kvdpb.Descriptor) bool { return len(votingReplicas(d)) == clusterstate.DefaultReplicas }
 	return len(s.view.Departing) == 0 && slices.ContainsFunc(s.view.Map.Live(), small) &&
 		!slices.ContainsFunc(s.receivers, func(st *memberState) bool { return !st.alive }) &&
-		slices.ContainsFunc(s.Waiting(), func(w Wait) bool { return !w.ForZones && small(s.view.Map.ByID(w.Shard)) })
+		slices.ContainsFunc(s.Waiting(), func(w WaitingCopy) bool { return !w.ForZones && small(s.view.Map.ByID(w.Shard)) })
 }
 
 // limitRise keeps the default replica count at three unless all additional replicas fit. Once the
 // first of them has been added, the rise is reconsidered only if it is blocked.
-func (s *Plan) limitRise() {
+func (s *ShardPlan) limitRise() {
 	const small = clusterstate.DefaultReplicas
 	unlimited := *s.view
 	unlimited.ReplicasLimited = false
@@ -193,7 +193,7 @@ func (s *Plan) limitRise() {
 
 // riseFits reports whether every shard and tenant can get that many replicas on the given members,
 // and leave them headroom. Members that are down receive nothing.
-func (s *Plan) riseFits(members []*memberState, replicas int) bool {
+func (s *ShardPlan) riseFits(members []*memberState, replicas int) bool {
 	disks := s.view.Capacity(s.space)
 	place := func(item capacity.Item, holds func(member uint64) bool) bool {
 		others := slices.DeleteFunc(slices.Clone(members), func(st *memberState) bool { return holds(st.id) })
@@ -217,8 +217,8 @@ func (s *Plan) riseFits(members []*memberState, replicas int) bool {
 	}
 	return !slices.ContainsFunc(s.view.Tenants(), func(t *kvdpb.Tenant) bool {
 		return !place(disks.Tenant(t.Number), func(host uint64) bool {
-			_, seat := clusterstate.SeatOn(t, host)
-			return seat != nil
+			_, tenantMember := clusterstate.TenantMemberOn(t, host)
+			return tenantMember != nil
 		})
 	})
 }

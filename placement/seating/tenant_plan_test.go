@@ -27,34 +27,34 @@ func hostsOf(text string) (all []Host) {
 	return all
 }
 
-var marks = map[kvdpb.Seat_State]string{kvdpb.Seat_SEATED: "", kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-", kvdpb.Seat_GONE: "x"}
+var stateMarks = map[kvdpb.Seat_State]string{kvdpb.Seat_SEATED: "", kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-", kvdpb.Seat_GONE: "x"}
 
 // tenantOf builds a tenant from the host IDs of its members, such as "1 2 -3 +4". The variable
 // marks lists the prefixes that give a member's state.
 func tenantOf(number int, text string) *kvdpb.Tenant {
 	t := &kvdpb.Tenant{Number: uint32(number), ClusterId: 100}
 	for _, word := range strings.Fields(text) {
-		seat := &kvdpb.Seat{Host: uint64(word[len(word)-1] - '0')}
-		for state, mark := range marks {
+		tenantMember := &kvdpb.Seat{Host: uint64(word[len(word)-1] - '0')}
+		for state, mark := range stateMarks {
 			if mark == word[:len(word)-1] {
-				seat.State = state
+				tenantMember.State = state
 			}
 		}
-		t.Seats = append(t.Seats, seat)
+		t.Seats = append(t.Seats, tenantMember)
 	}
 	return t
 }
 
-func words(seats []*kvdpb.Seat) string {
+func describeMembers(tenantMembers []*kvdpb.Seat) string {
 	var all []string
-	for _, seat := range seats {
-		all = append(all, fmt.Sprint(marks[seat.State], seat.Host))
+	for _, tenantMember := range tenantMembers {
+		all = append(all, fmt.Sprint(stateMarks[tenantMember.State], tenantMember.Host))
 	}
 	return strings.Join(all, " ")
 }
 
 func TestTenantMembersAreReplacedAndBalancedAsHostsChange(t *testing.T) {
-	for _, row := range []struct{ why, hosts, seats, want string }{
+	for _, row := range []struct{ why, hosts, tenantMembers, want string }{
 		{"all is well", "1 2 3 4", "1 2 3", ""},
 		{"hosts have come", "1 2 3", "1", "1 +2 +3"},
 		{"a host departs", "1 2 4", "1 2 3", "1 2 -3 +4"},
@@ -72,8 +72,8 @@ func TestTenantMembersAreReplacedAndBalancedAsHostsChange(t *testing.T) {
 		{"but not while one is down", "1:a 2:a 3:down 5:c", "1 2 3", ""},
 	} {
 		got := ""
-		for _, next := range New(hostsOf(row.hosts), []*kvdpb.Tenant{tenantOf(1, row.seats)}).Decide(true) {
-			got = words(next.Seats)
+		for _, next := range NewTenantPlan(hostsOf(row.hosts), []*kvdpb.Tenant{tenantOf(1, row.tenantMembers)}).Decide(true) {
+			got = describeMembers(next.Seats)
 		}
 		require.Equal(t, row.want, got, row.why)
 	}
@@ -86,31 +86,31 @@ func TestConcurrentTenantMemberMovesAreLimited(t *testing.T) {
 	}
 	tenants[0].State = kvdpb.Tenant_RESTORING
 	hosts := hostsOf("1 2 3 4")
-	require.Empty(t, New(hosts, tenants).Decide(false))
-	next := New(hosts, tenants).Decide(true)
-	require.Len(t, next, maxConcurrentChanges)
+	require.Empty(t, NewTenantPlan(hosts, tenants).Decide(false))
+	next := NewTenantPlan(hosts, tenants).Decide(true)
+	require.Len(t, next, maxTenantChanges)
 	for _, one := range next {
 		require.Equal(t, kvdpb.Tenant_SERVING, one.State)
 		tenants[one.Number-1] = one
 	}
-	require.Empty(t, New(hosts, tenants).Decide(true))
+	require.Empty(t, NewTenantPlan(hosts, tenants).Decide(true))
 }
 
 func TestNewTenantPrefersRunningHostsInDifferentZones(t *testing.T) {
-	founders := func(hosts string, number uint32, all bool) string {
-		return words(New(hostsOf(hosts), nil).Founders(number, all))
+	initialMembers := func(hosts string, number uint32, all bool) string {
+		return describeMembers(NewTenantPlan(hostsOf(hosts), nil).InitialMembers(number, all))
 	}
-	require.Equal(t, "1", founders("1", 1, true))
-	require.Equal(t, "2 3 1", founders("1 2 3", 1, true))
-	require.Equal(t, "3 1 2", founders("1 2 3", 2, true))
-	require.Equal(t, "2 3 1", founders("1:down 2 3", 2, true), "who is down does not lead")
-	require.Equal(t, "2 3", founders("1:down 2 3", 2, false))
-	require.Equal(t, "1 3 5", founders("1:a 2:a 3:b 4:b 5:c", 3, true))
+	require.Equal(t, "1", initialMembers("1", 1, true))
+	require.Equal(t, "2 3 1", initialMembers("1 2 3", 1, true))
+	require.Equal(t, "3 1 2", initialMembers("1 2 3", 2, true))
+	require.Equal(t, "2 3 1", initialMembers("1:down 2 3", 2, true), "who is down does not lead")
+	require.Equal(t, "2 3", initialMembers("1:down 2 3", 2, false))
+	require.Equal(t, "1 3 5", initialMembers("1:a 2:a 3:b 4:b 5:c", 3, true))
 }
 
 func TestTenantFinishesMoveBeforeItLeavesRemovedHost(t *testing.T) {
 	moving := &kvdpb.Tenant{Number: 1, Seats: []*kvdpb.Seat{{Host: 1, State: kvdpb.Seat_LEAVING}, {Host: 2}, {Host: 3}, {Host: 4}}}
-	p := New([]Host{{ID: 1, Alive: true}, {ID: 3, Alive: true}, {ID: 4, Alive: true}}, []*kvdpb.Tenant{moving})
+	p := NewTenantPlan([]Host{{ID: 1, Alive: true}, {ID: 3, Alive: true}, {ID: 4, Alive: true}}, []*kvdpb.Tenant{moving})
 	p.departing = []Host{{ID: 2, Alive: true}}
 	require.Empty(t, p.Decide(false))
 	moving.Seats[0].State = kvdpb.Seat_GONE
@@ -121,11 +121,11 @@ func TestTenantFinishesMoveBeforeItLeavesRemovedHost(t *testing.T) {
 
 func TestTenantGrowsAndShrinksWithReplicaCountOfHostCluster(t *testing.T) {
 	for _, row := range []struct {
-		why, hosts, seats, want string
-		replicas                int
-		// founders is the tenant's initial member count. It is set only for a tenant in a cluster
+		why, hosts, tenantMembers, want string
+		replicas                        int
+		// initialMembers is the tenant's initial member count. It is set only for a tenant in a cluster
 		// whose default replica count does not grow with the cluster's size.
-		founders uint32
+		initialMembers uint32
 	}{
 		{"five hosts", "1 2 3 4 5", "1 2 3", "1 2 3 +4 +5", 5, 0},
 		{"at most five seats", "1 2 3 4 5 6 7", "1 2 3 4 5", "", 7, 0},
@@ -139,12 +139,12 @@ func TestTenantGrowsAndShrinksWithReplicaCountOfHostCluster(t *testing.T) {
 		{"an upgrade adds no seats", "1 2 3 4 5", "1 2 3", "", 5, 3},
 		{"a tenant created after the upgrade", "1 2 3 4 5", "1 2 3 4", "1 2 3 4 +5", 5, 5},
 	} {
-		tenant := tenantOf(1, row.seats)
-		tenant.Founders = row.founders
-		p, got := New(hostsOf(row.hosts), []*kvdpb.Tenant{tenant}), ""
-		p.replicas, p.scales = row.replicas, row.founders == 0
+		tenant := tenantOf(1, row.tenantMembers)
+		tenant.Founders = row.initialMembers
+		p, got := NewTenantPlan(hostsOf(row.hosts), []*kvdpb.Tenant{tenant}), ""
+		p.replicas, p.scales = row.replicas, row.initialMembers == 0
 		for _, next := range p.Decide(true) {
-			got = words(next.Seats)
+			got = describeMembers(next.Seats)
 		}
 		require.Equal(t, row.want, got, row.why)
 	}
@@ -152,7 +152,7 @@ func TestTenantGrowsAndShrinksWithReplicaCountOfHostCluster(t *testing.T) {
 
 func TestTenantIsCopiedOnlyIfItLeavesSpaceForWrites(t *testing.T) {
 	for _, row := range []struct {
-		why, hosts, departing, seats string
+		why, hosts, departing, tenantMembers string
 		// size is the disk size of host 4. The tenant has 100 bytes.
 		size int64
 		want string
@@ -166,18 +166,18 @@ func TestTenantIsCopiedOnlyIfItLeavesSpaceForWrites(t *testing.T) {
 		{"it also waits for a successor that is down", "1 2 4:down", "3 waits", "1 2 3", 105, ""},
 		{"a zone has returned", "1:a 2:b 3:b 4:c", "", "1 2 3", 115, "1 -2 3 +4"},
 	} {
-		tenants, space := []*kvdpb.Tenant{tenantOf(1, row.seats)}, replication.NewSpace()
+		tenants, space := []*kvdpb.Tenant{tenantOf(1, row.tenantMembers)}, replication.NewSpace()
 		layout := capacity.Layout{Tenants: tenants, Replicas: 3}
 		for _, h := range hostsOf(row.hosts) {
 			layout.Members = append(layout.Members, &kvdpb.Member{Id: h.ID, Name: "m"})
 			space.Disks[h.ID] = replication.Disk{Free: 1000}
 		}
 		space.Disks[4], space.Tenants = replication.Disk{Free: row.size}, map[uint32]int64{1: 100}
-		p, got := New(hostsOf(row.hosts), tenants), ""
+		p, got := NewTenantPlan(hostsOf(row.hosts), tenants), ""
 		departing, waits := strings.CutSuffix(row.departing, " waits")
-		p.departing, p.awaitsSpace[3], p.Capacity = hostsOf(departing), waits, capacity.New(layout, space)
+		p.departing, p.awaitsSpace[3], p.Capacity = hostsOf(departing), waits, capacity.NewCapacity(layout, space)
 		for _, next := range p.Decide(true) {
-			got = words(next.Seats)
+			got = describeMembers(next.Seats)
 		}
 		require.Equal(t, row.want, got, row.why)
 	}

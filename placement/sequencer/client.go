@@ -58,7 +58,7 @@ type Client struct {
 	Incarnation uint64
 	// Post sends a request to a member. If that is the local member and it can respond immediately,
 	// Post returns the response with now set to true. An error means that the request was not sent.
-	Post func(to uint64, a Ask) (out Answer, now bool, err error)
+	Post func(to uint64, a Request) (out Response, now bool, err error)
 	// Sequencer returns the member to ask, and the epoch in which it is known to be the sequencer.
 	Sequencer func() (member, epoch uint64)
 	// RetryAfter is how long to wait for a response before resending.
@@ -96,7 +96,7 @@ type laneState struct {
 	// inFlight holds the callers that wait for the response to the current message, in order.
 	inFlight []*waiter
 	busy     bool
-	ask      Ask
+	request  Request
 	// sent is when the message was first sent to another member.
 	sent time.Time
 	// target is the member that the message was last sent to, and epoch is the epoch in which that
@@ -273,7 +273,7 @@ func (c *Client) nextLocked(l Lane) bool {
 	if ls.busy || len(ls.queue) == 0 {
 		return false
 	}
-	ls.ask, ls.inFlight = c.batchLocked(l, ls.ask.Number+1, ls.inFlight[:0])
+	ls.request, ls.inFlight = c.batchLocked(l, ls.request.Number+1, ls.inFlight[:0])
 	ls.busy = true
 	ls.tries, ls.resent, ls.floor = 0, false, 0
 	return true
@@ -281,7 +281,7 @@ func (c *Client) nextLocked(l Lane) bool {
 
 // batchLocked moves waiters from the queue to callers, and returns their message. Callers that
 // request new revisions share a message only if they have the same auth version.
-func (c *Client) batchLocked(l Lane, number uint64, callers []*waiter) (Ask, []*waiter) {
+func (c *Client) batchLocked(l Lane, number uint64, callers []*waiter) (Request, []*waiter) {
 	ls := &c.mu.lanes[l]
 	count, taken, auth := int64(0), 0, uint64(0)
 	for _, w := range ls.queue {
@@ -301,7 +301,7 @@ func (c *Client) batchLocked(l Lane, number uint64, callers []*waiter) (Ask, []*
 	clear(ls.queue[rest:])
 	ls.queue = ls.queue[:rest]
 	c.Stats.Messages.Add(1)
-	return Ask{lane: l, Incarnation: c.Incarnation, Number: number, Count: count, auth: auth}, callers
+	return Request{lane: l, Incarnation: c.Incarnation, Number: number, Count: count, auth: auth}, callers
 }
 
 // drive sends the current batch of requests on the message stream l to the sequencer. A sequencer
@@ -315,7 +315,7 @@ func (c *Client) drive(l Lane) {
 			c.mu.Unlock()
 			return
 		}
-		a := ls.ask
+		a := ls.request
 		ls.target, ls.epoch = target, epoch
 		ls.awaitingResponse = target != 0
 		if target == 0 {
@@ -343,7 +343,7 @@ func (c *Client) drive(l Lane) {
 				c.postAfter(a.Number)
 			}
 			return
-		case !c.answerFrom(&out, epoch):
+		case !c.responseFrom(&out, epoch):
 			return
 		}
 	}
@@ -379,7 +379,7 @@ func (c *Client) target() (member, epoch uint64) {
 func (c *Client) await(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if ls := &c.mu.lanes[l]; ls.busy && ls.ask.Number == number {
+	if ls := &c.mu.lanes[l]; ls.busy && ls.request.Number == number {
 		c.armLocked(l, c.retryAfter(l))
 	}
 }
@@ -388,7 +388,7 @@ func (c *Client) await(l Lane, number uint64) {
 func (c *Client) failed(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if ls := &c.mu.lanes[l]; ls.busy && ls.ask.Number == number {
+	if ls := &c.mu.lanes[l]; ls.busy && ls.request.Number == number {
 		c.backOffLocked(l)
 	}
 }
@@ -397,7 +397,7 @@ func (c *Client) failed(l Lane, number uint64) {
 func (c *Client) backOffLocked(l Lane) {
 	ls := &c.mu.lanes[l]
 	ls.awaitingResponse = false
-	wait := backoff.Delay(Soon, Later, ls.tries)
+	wait := backoff.BackoffDelay(Soon, Later, ls.tries)
 	ls.tries++
 	c.armLocked(l, wait)
 }
@@ -439,7 +439,7 @@ func (c *Client) prepareResendLocked(l Lane) bool {
 		// A probe only reads the sequencer's clock and assigns no revisions, so its retry can serve
 		// more callers. Add the callers that were queued after the previous attempt, and give the
 		// message a new number.
-		ls.ask.Number++
+		ls.request.Number++
 		ls.inFlight = append(ls.inFlight, ls.queue...)
 		clear(ls.queue)
 		ls.queue = ls.queue[:0]
@@ -484,31 +484,31 @@ func (c *Client) PeerDown(member uint64) {
 	}
 }
 
-// Answer processes an asynchronous response.
-func (c *Client) Answer(a *Answer) {
+// HandleResponse processes an asynchronous response.
+func (c *Client) HandleResponse(a *Response) {
 	if a.number > firstReading {
-		c.answerReading(a)
+		c.handleReadingResponse(a)
 		return
 	}
 	_, epoch := c.target()
-	if c.answerFrom(a, epoch) {
+	if c.responseFrom(a, epoch) {
 		c.drive(a.lane)
 	}
 	c.overlap()
 }
 
-// answerFrom processes a response from the sequencer, and reports whether the client has a message
+// responseFrom processes a response from the sequencer, and reports whether the client has a message
 // to send now. The parameter "known" is the newest sequencer epoch that the client knows. If the
 // response redirects to a sequencer of a later epoch, the client follows it immediately. After any
 // other redirect, the client backs off first.
-func (c *Client) answerFrom(a *Answer, known uint64) bool {
+func (c *Client) responseFrom(a *Response, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]
 	if a.incarnation == c.Incarnation && ls.keepEarly(a) {
 		c.mu.Unlock()
 		return false
 	}
-	if !ls.busy || a.number != ls.ask.Number || a.incarnation != c.Incarnation || ls.superseded(a) {
+	if !ls.busy || a.number != ls.request.Number || a.incarnation != c.Incarnation || ls.superseded(a) {
 		c.mu.Unlock()
 		c.Stats.Late.Add(1)
 		return false
@@ -549,7 +549,7 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 }
 
 // deliverLocked serves the callers of a lane's oldest message.
-func (c *Client) deliverLocked(a *Answer) {
+func (c *Client) deliverLocked(a *Response) {
 	ls := &c.mu.lanes[a.lane]
 	c.countLocked(a.lane, -len(ls.inFlight))
 	if a.lane == MainLane {
@@ -564,8 +564,8 @@ func (c *Client) deliverLocked(a *Answer) {
 }
 
 // outcomeFor extracts one caller's result from the response to a batch of requests.
-func (a *Answer) outcomeFor(w *waiter) outcome {
-	g := ownership.Grant{First: a.first + w.offset, Stamp: a.stamp}
+func (a *Response) outcomeFor(w *waiter) outcome {
+	g := ownership.Grant{First: a.first + w.offset, Reading: a.stamp}
 	switch {
 	case a.verdict == notServing:
 		return outcome{err: &ownership.ErrNotServing{SeqEpoch: a.stamp.SeqEpoch}}

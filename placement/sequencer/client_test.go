@@ -18,7 +18,7 @@ func TestSequencerClientReturnsErrBusyWhenQueueIsFull(t *testing.T) {
 	require.ErrorIs(t, err, ErrBusy)
 	_, err = c.enqueue(ProbeLane, 0, 0, nil)
 	require.NoError(t, err)
-	require.EqualValues(t, 1, c.mu.lanes[MainLane].ask.Count)
+	require.EqualValues(t, 1, c.mu.lanes[MainLane].request.Count)
 	require.NotPanics(t, func() { c.PeerDown(3) })
 }
 
@@ -31,7 +31,7 @@ func TestSequencerClientBacksOffBeforeResendAfterConnectionLoss(t *testing.T) {
 	c := &Client{
 		Me: 1, Closed: make(chan struct{}), Stats: &Counters{}, Sequencer: func() (uint64, uint64) { return 2, 1 },
 		NewTimer: func(fire func()) timer { timers = append(timers, fire); return noopTimer{} },
-		Post:     func(uint64, Ask) (Answer, bool, error) { posts++; return Answer{}, false, nil },
+		Post:     func(uint64, Request) (Response, bool, error) { posts++; return Response{}, false, nil },
 	}
 	for l := range lanes {
 		_, err := c.enqueue(l, 0, 0, nil)

@@ -19,9 +19,9 @@ type SequencerCore struct {
 	host SequencerHost
 	// Stats holds the same counters as on a real node.
 	Stats Counters
-	// AskBytes and AnswerBytes count the bytes of the messages.
-	AskBytes, AnswerBytes uint64
-	buf                   []byte
+	// RequestBytes and ResponseBytes count the bytes of the messages.
+	RequestBytes, ResponseBytes uint64
+	buf                         []byte
 }
 
 // SequencerHost holds the callbacks that a SequencerCore needs from the simulation.
@@ -53,22 +53,22 @@ func NewSequencerCore(member, replica, incarnation uint64, host SequencerHost) *
 	return c
 }
 
-func (c *SequencerCore) reply(to uint64, a Answer) {
-	c.buf = AppendAnswer(c.buf[:0], &a)
-	c.AnswerBytes += uint64(len(c.buf))
-	got, err := DecodeAnswer(c.buf)
+func (c *SequencerCore) reply(to uint64, a Response) {
+	c.buf = AppendResponse(c.buf[:0], &a)
+	c.ResponseBytes += uint64(len(c.buf))
+	got, err := DecodeResponse(c.buf)
 	c.host.Reply(to, a.number, got.first, err == nil && got.verdict == answered)
 }
 
 // Observe passes a newly applied cluster state to the sequencer.
 func (c *SequencerCore) Observe(v *clusterstate.View) { c.seq.Observe(v) }
 
-// Ask processes a member's request for count revisions, or for the current revision if count is
+// Request processes a member's request for count revisions, or for the current revision if count is
 // zero. SequencerHost.Reply delivers the response, now or later.
-func (c *SequencerCore) Ask(member, number uint64, count int64) error {
-	c.buf = AppendAsk(c.buf[:0], &Ask{Incarnation: coreIncarnation, Number: number, Count: count, auth: ownership.AuthExempt})
-	c.AskBytes += uint64(len(c.buf))
-	a, err := DecodeAsk(c.buf)
+func (c *SequencerCore) Request(member, number uint64, count int64) error {
+	c.buf = AppendRequest(c.buf[:0], &Request{Incarnation: coreIncarnation, Number: number, Count: count, auth: ownership.AuthExempt})
+	c.RequestBytes += uint64(len(c.buf))
+	a, err := DecodeRequest(c.buf)
 	if err != nil {
 		return err
 	}
@@ -118,5 +118,5 @@ func (c *SequencerCore) WindowEnd(cmd *kvdpb.PlacementCommand) (again, later boo
 func (c *SequencerCore) Next() (next int64, remembered int) {
 	c.seq.mu.Lock()
 	defer c.seq.mu.Unlock()
-	return c.seq.mu.next, len(c.seq.mu.answers)
+	return c.seq.mu.next, len(c.seq.mu.responses)
 }

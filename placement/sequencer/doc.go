@@ -13,9 +13,9 @@
 //
 //	frame         content                               sender                      handler
 //	-----         -------                               ------                      -------
-//	FrameAsk      requests new revisions, the current   a member's [Client]         [Sequencer]
+//	FrameRequest      requests new revisions, the current   a member's [Client]         [Sequencer]
 //	              revision, or a clock reading
-//	FrameAnswer   the result, or which member to ask    the queried member          [Client]
+//	FrameResponse   the result, or which member to ask    the queried member          [Client]
 //	FrameLeave    a member's shutdown progress, or      a member that starts or     placement.Node
 //	              that it is back                       stops, to all others
 //	FrameTake     asks the receiver to lead the group   the last sequencer, to its  placement.Node

@@ -14,10 +14,10 @@ import (
 // Types of the messages (frames) that package placement sends on the request channel between
 // members. The type is the first byte of a frame.
 const (
-	FrameAsk    = peerframe.SequencerAsk
-	FrameAnswer = peerframe.SequencerAnswer
-	FrameLeave  = peerframe.SequencerLeave
-	FrameTake   = peerframe.SequencerTake
+	FrameRequest  = peerframe.SequencerRequest
+	FrameResponse = peerframe.SequencerResponse
+	FrameLeave    = peerframe.SequencerLeave
+	FrameTake     = peerframe.SequencerTake
 )
 
 // Lane identifies one of a member's two independent message streams to the sequencer. Requests on
@@ -31,9 +31,9 @@ const (
 	lanes
 )
 
-// Ask is one request message to the sequencer. When a message on [MainLane] is resent, it keeps its
+// Request is one request message to the sequencer. When a message on [MainLane] is resent, it keeps its
 // Number and gets the same response.
-type Ask struct {
+type Request struct {
 	lane        Lane
 	Incarnation uint64
 	Number      uint64
@@ -46,7 +46,7 @@ type Ask struct {
 	follows bool
 }
 
-// followsLane is the lane byte of a request on [MainLane] that has Ask.follows set. It is sent from
+// followsLane is the lane byte of a request on [MainLane] that has Request.follows set. It is sent from
 // level 9 on.
 const followsLane = 0x80
 
@@ -54,7 +54,7 @@ const followsLane = 0x80
 type verdict uint8
 
 const (
-	// answered means success. Answer.first and Answer.stamp are valid.
+	// answered means success. Answer.first and Response.stamp are valid.
 	answered verdict = iota
 	// notServing means that the responding member has claimed the sequencer role, in the epoch
 	// stamp.SeqEpoch, but is not serving yet.
@@ -64,13 +64,13 @@ const (
 	notSequencer
 	// refused means that no revisions were assigned, because the request's auth version is
 	// outdated, the cluster is a standby, or a migration has cut over to another cluster. Callers
-	// that only requested the current revision can still use Answer.first and Answer.stamp.
+	// that only requested the current revision can still use Response.first and Response.stamp.
 	refused
 	verdicts
 )
 
-// Answer is the sequencer's response to an Ask.
-type Answer struct {
+// Response is the sequencer's response to an Request.
+type Response struct {
 	lane        Lane
 	verdict     verdict
 	incarnation uint64
@@ -78,7 +78,7 @@ type Answer struct {
 	// first is the first assigned revision. Just before the assignment, the current revision was
 	// first - 1.
 	first int64
-	stamp ownership.Stamp
+	stamp ownership.Reading
 	// hint is the member that the responder believes to be the sequencer in the epoch
 	// stamp.SeqEpoch, or zero if unknown.
 	hint uint64
@@ -113,42 +113,42 @@ var ErrFrame = errors.New("malformed placement frame")
 // revision numbers.
 const maxCount = 1 << 24
 
-// AppendAsk encodes a request to the sequencer.
-func AppendAsk(b []byte, a *Ask) []byte {
+// AppendRequest encodes a request to the sequencer.
+func AppendRequest(b []byte, a *Request) []byte {
 	lane := byte(a.lane)
 	if a.follows {
 		lane = followsLane
 	}
-	b = append(b, FrameAsk, lane)
+	b = append(b, FrameRequest, lane)
 	b = binary.AppendUvarint(b, a.Incarnation)
 	b = binary.AppendUvarint(b, a.Number)
 	b = binary.AppendUvarint(b, uint64(a.Count))
 	return binary.AppendUvarint(b, a.auth)
 }
 
-// DecodeAsk decodes a request to the sequencer.
-func DecodeAsk(b []byte) (Ask, error) {
+// DecodeRequest decodes a request to the sequencer.
+func DecodeRequest(b []byte) (Request, error) {
 	r := reader{b: b}
-	r.kind(FrameAsk)
-	a := Ask{lane: Lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
+	r.kind(FrameRequest)
+	a := Request{lane: Lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
 	if a.lane == followsLane {
 		a.lane, a.follows = MainLane, true
 	}
 	count := r.uvarint()
 	a.auth = r.uvarint()
 	if err := r.end(); err != nil {
-		return Ask{}, err
+		return Request{}, err
 	}
 	if a.lane >= lanes || count > maxCount || (a.lane == ProbeLane && count != 0) {
-		return Ask{}, fmt.Errorf("%w: lane %d, count %d", ErrFrame, a.lane, count)
+		return Request{}, fmt.Errorf("%w: lane %d, count %d", ErrFrame, a.lane, count)
 	}
 	a.Count = int64(count)
 	return a, nil
 }
 
-// AppendAnswer encodes an answer of the sequencer.
-func AppendAnswer(b []byte, a *Answer) []byte {
-	b = append(b, FrameAnswer, byte(a.lane), byte(a.verdict))
+// AppendResponse encodes an answer of the sequencer.
+func AppendResponse(b []byte, a *Response) []byte {
+	b = append(b, FrameResponse, byte(a.lane), byte(a.verdict))
 	b = binary.AppendUvarint(b, a.incarnation)
 	b = binary.AppendUvarint(b, a.number)
 	b = binary.AppendUvarint(b, a.stamp.SeqEpoch)
@@ -165,11 +165,11 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 	return b
 }
 
-// DecodeAnswer decodes an answer of the sequencer.
-func DecodeAnswer(b []byte) (Answer, error) {
+// DecodeResponse decodes an answer of the sequencer.
+func DecodeResponse(b []byte) (Response, error) {
 	r := reader{b: b}
-	r.kind(FrameAnswer)
-	a := Answer{lane: Lane(r.byte()), verdict: verdict(r.byte()), incarnation: r.uvarint(), number: r.uvarint()}
+	r.kind(FrameResponse)
+	a := Response{lane: Lane(r.byte()), verdict: verdict(r.byte()), incarnation: r.uvarint(), number: r.uvarint()}
 	a.stamp.SeqEpoch = r.uvarint()
 	switch a.verdict {
 	case answered, refused:
@@ -182,10 +182,10 @@ func DecodeAnswer(b []byte) (Answer, error) {
 		a.hint = r.uvarint()
 	}
 	if err := r.end(); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	if a.lane >= lanes || a.verdict >= verdicts || ((a.verdict == answered || a.verdict == refused) && a.first <= clusterstate.FirstRevision) {
-		return Answer{}, fmt.Errorf("%w: lane %d, verdict %d, first revision %d", ErrFrame, a.lane, a.verdict, a.first)
+		return Response{}, fmt.Errorf("%w: lane %d, verdict %d, first revision %d", ErrFrame, a.lane, a.verdict, a.first)
 	}
 	return a, nil
 }

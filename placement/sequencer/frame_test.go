@@ -11,16 +11,16 @@ import (
 )
 
 var frameSamples = [][]byte{
-	AppendAsk(nil, &Ask{lane: MainLane, Incarnation: math.MaxUint64, Number: 7, Count: 3}),
-	AppendAsk(nil, &Ask{lane: ProbeLane, Incarnation: 1, Number: 1}),
-	AppendAsk(nil, &Ask{lane: MainLane, Incarnation: 1, Number: 7, Count: 3, auth: 12}),
-	AppendAsk(nil, &Ask{lane: MainLane, Incarnation: 1, Number: 8, Count: 3, follows: true}),
-	AppendAnswer(nil, &Answer{incarnation: 5, number: 9, first: 2}),
-	AppendAnswer(nil, &Answer{verdict: refused, incarnation: 5, number: 9, first: 2, stamp: ownership.Stamp{AuthVersion: 9}}),
-	AppendAnswer(nil, &Answer{lane: ProbeLane, verdict: answered, incarnation: 5, number: 9, first: math.MaxInt64,
-		stamp: ownership.Stamp{SeqEpoch: 3, Reading: time.Hour, MapVersion: 8, AuthVersion: 9, CompactRevision: 10}}),
-	AppendAnswer(nil, &Answer{verdict: notServing, incarnation: 5, number: 9, stamp: ownership.Stamp{SeqEpoch: 3}}),
-	AppendAnswer(nil, &Answer{verdict: notSequencer, incarnation: 5, number: 9, stamp: ownership.Stamp{SeqEpoch: 3}, hint: 4}),
+	AppendRequest(nil, &Request{lane: MainLane, Incarnation: math.MaxUint64, Number: 7, Count: 3}),
+	AppendRequest(nil, &Request{lane: ProbeLane, Incarnation: 1, Number: 1}),
+	AppendRequest(nil, &Request{lane: MainLane, Incarnation: 1, Number: 7, Count: 3, auth: 12}),
+	AppendRequest(nil, &Request{lane: MainLane, Incarnation: 1, Number: 8, Count: 3, follows: true}),
+	AppendResponse(nil, &Response{incarnation: 5, number: 9, first: 2}),
+	AppendResponse(nil, &Response{verdict: refused, incarnation: 5, number: 9, first: 2, stamp: ownership.Reading{AuthVersion: 9}}),
+	AppendResponse(nil, &Response{lane: ProbeLane, verdict: answered, incarnation: 5, number: 9, first: math.MaxInt64,
+		stamp: ownership.Reading{SeqEpoch: 3, Reading: time.Hour, MapVersion: 8, AuthVersion: 9, CompactRevision: 10}}),
+	AppendResponse(nil, &Response{verdict: notServing, incarnation: 5, number: 9, stamp: ownership.Reading{SeqEpoch: 3}}),
+	AppendResponse(nil, &Response{verdict: notSequencer, incarnation: 5, number: 9, stamp: ownership.Reading{SeqEpoch: 3}, hint: 4}),
 	AppendLeave(nil, Leave{Stage: Drained, Incarnation: 6}),
 	AppendTake(nil, Take{Epoch: 300}),
 }
@@ -34,10 +34,10 @@ func TestMalformedSequencerFramesAreRejected(t *testing.T) {
 		require.ErrorIs(t, decodeAny(t, append(f[:len(f):len(f)], 0)), ErrFrame)
 	}
 	for _, bad := range [][]byte{
-		nil, {0x05}, {FrameAsk, byte(lanes), 1, 1, 1}, {FrameAsk, byte(ProbeLane), 1, 1, 1},
-		AppendAsk(nil, &Ask{Count: maxCount + 1}),
-		{FrameAnswer, 0, byte(verdicts), 1, 1, 1}, {FrameLeave, byte(leaveStages), 1},
-		AppendAnswer(nil, &Answer{first: 1}), AppendAnswer(nil, &Answer{first: -1}),
+		nil, {0x05}, {FrameRequest, byte(lanes), 1, 1, 1}, {FrameRequest, byte(ProbeLane), 1, 1, 1},
+		AppendRequest(nil, &Request{Count: maxCount + 1}),
+		{FrameResponse, 0, byte(verdicts), 1, 1, 1}, {FrameLeave, byte(leaveStages), 1},
+		AppendResponse(nil, &Response{first: 1}), AppendResponse(nil, &Response{first: -1}),
 	} {
 		require.ErrorIs(t, decodeAny(t, bad), ErrFrame, "%x", bad)
 	}
@@ -50,18 +50,18 @@ func decodeAny(t *testing.T, f []byte) error {
 	}
 	var back []byte
 	switch f[0] {
-	case FrameAsk:
-		a, err := DecodeAsk(f)
+	case FrameRequest:
+		a, err := DecodeRequest(f)
 		if err != nil {
 			return err
 		}
-		back = AppendAsk(nil, &a)
-	case FrameAnswer:
-		a, err := DecodeAnswer(f)
+		back = AppendRequest(nil, &a)
+	case FrameResponse:
+		a, err := DecodeResponse(f)
 		if err != nil {
 			return err
 		}
-		back = AppendAnswer(nil, &a)
+		back = AppendResponse(nil, &a)
 	case FrameLeave:
 		l, err := DecodeLeave(f)
 		if err != nil {

@@ -29,11 +29,11 @@ type overlapState struct {
 
 // overlapping is a message that was sent before its predecessor had a response.
 type overlapping struct {
-	ask     Ask
+	request Request
 	callers []*waiter
 	sent    time.Time
 	// early is the response, if it has overtaken the predecessor's.
-	early *Answer
+	early *Response
 }
 
 // OverlapRoundTrip implements [ownership.Sequencer].
@@ -50,7 +50,7 @@ func (c *Client) BeginAllocate(n int, auth uint64) func(context.Context) (owners
 func (c *Client) measureLocked() {
 	ls, shortest := &c.mu.lanes[MainLane], time.Duration(0)
 	if ls.target != c.Me {
-		ls.samples[ls.ask.Number%roundTripSamples] = c.now().Sub(ls.sent)
+		ls.samples[ls.request.Number%roundTripSamples] = c.now().Sub(ls.sent)
 		shortest = slices.Min(ls.samples[:])
 	}
 	if shortest < minOverlapRoundTrip {
@@ -72,9 +72,9 @@ func (c *Client) overlap() {
 		c.mu.Unlock()
 		return
 	}
-	last := ls.ask.Number + uint64(len(ls.behind))
+	last := ls.request.Number + uint64(len(ls.behind))
 	m := overlapping{sent: c.now()}
-	m.ask, m.callers = c.batchLocked(MainLane, last+1, nil)
+	m.request, m.callers = c.batchLocked(MainLane, last+1, nil)
 	ls.behind = append(ls.behind, m)
 	c.mu.Unlock()
 	c.postAfter(last)
@@ -87,10 +87,10 @@ func (c *Client) postAfter(number uint64) {
 	for {
 		c.mu.Lock()
 		ls := &c.mu.lanes[MainLane]
-		number = max(number+1, ls.ask.Number)
-		a, target := ls.ask, ls.target
+		number = max(number+1, ls.request.Number)
+		a, target := ls.request, ls.target
 		if m := ls.find(number); m != nil {
-			a = m.ask
+			a = m.request
 			a.follows = true
 		}
 		due := a.Number == number && ls.busy && ls.awaitingResponse && target != c.Me
@@ -108,7 +108,7 @@ func (c *Client) postAfter(number uint64) {
 // find returns the overlapping message with the given number, or nil.
 func (o *overlapState) find(number uint64) *overlapping {
 	for i := range o.behind {
-		if o.behind[i].ask.Number == number {
+		if o.behind[i].request.Number == number {
 			return &o.behind[i]
 		}
 	}
@@ -116,7 +116,7 @@ func (o *overlapState) find(number uint64) *overlapping {
 }
 
 // keepEarly stores a response until its message is the oldest, and reports whether it did.
-func (o *overlapState) keepEarly(a *Answer) bool {
+func (o *overlapState) keepEarly(a *Response) bool {
 	m := o.find(a.number)
 	if m == nil || a.verdict != answered && a.verdict != refused {
 		return false
@@ -128,19 +128,19 @@ func (o *overlapState) keepEarly(a *Answer) bool {
 
 // superseded reports whether a response to the oldest message comes from a failed sequencer whose
 // successor has already answered an earlier message.
-func (ls *laneState) superseded(a *Answer) bool {
-	return a.verdict == answered && ls.ask.Count > 0 && a.first < ls.floor
+func (ls *laneState) superseded(a *Response) bool {
+	return a.verdict == answered && ls.request.Count > 0 && a.first < ls.floor
 }
 
 // promote replaces the oldest message, whose response was a, with the next one. It returns that
 // message's response if a usable one has arrived.
-func (ls *laneState) promote(a *Answer) *Answer {
-	if a.verdict == answered && ls.ask.Count > 0 {
-		ls.floor = a.first + ls.ask.Count
+func (ls *laneState) promote(a *Response) *Response {
+	if a.verdict == answered && ls.request.Count > 0 {
+		ls.floor = a.first + ls.request.Count
 	}
 	m := ls.behind[0]
 	ls.behind = slices.Delete(ls.behind, 0, 1)
-	ls.ask, ls.inFlight, ls.sent = m.ask, m.callers, m.sent
+	ls.request, ls.inFlight, ls.sent = m.request, m.callers, m.sent
 	if m.early == nil || ls.superseded(m.early) {
 		return nil
 	}

@@ -68,7 +68,7 @@ const (
 // slot returns a number that limits how many requests a member can have queued at the sequencer. A
 // new request replaces a queued request from the same member that has the same number. Messages
 // that a member may have in flight at the same time therefore get different numbers.
-func (a *Ask) slot() uint64 {
+func (a *Request) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
 		return uint64(lanes) + a.Number%maxReadings
 	}
@@ -125,7 +125,7 @@ func (c *Client) advanceReadings() {
 	if number == 0 {
 		return
 	}
-	if _, _, err := c.Post(target, Ask{lane: ProbeLane, Incarnation: c.Incarnation, Number: number}); err != nil {
+	if _, _, err := c.Post(target, Request{lane: ProbeLane, Incarnation: c.Incarnation, Number: number}); err != nil {
 		c.stopReadings()
 	}
 }
@@ -164,9 +164,9 @@ func (r *readings) stopTimer() {
 	}
 }
 
-// answerReading processes the response to a pipelined current-revision request. The response also
+// handleReadingResponse processes the response to a pipelined current-revision request. The response also
 // serves the callers of all earlier requests that are still in flight.
-func (c *Client) answerReading(a *Answer) {
+func (c *Client) handleReadingResponse(a *Response) {
 	now := c.now()
 	c.mu.Lock()
 	r := &c.mu.readings

@@ -103,12 +103,12 @@ func (m *scenarioMember) restart(quorum bool) {
 		Me: m.id, Incarnation: incarnation, Stats: &m.stats, Closed: make(chan struct{}),
 		NewTimer: func(func()) timer { return noopTimer{} }, RetryAfter: 500 * time.Millisecond,
 		clock: func() time.Time { return time.Unix(0, 0).Add(m.clock) },
-		Post: func(to uint64, a Ask) (Answer, bool, error) {
+		Post: func(to uint64, a Request) (Response, bool, error) {
 			if to == m.id {
 				out, now := m.seq.Take(to, a)
 				return out, now, nil
 			}
-			return Answer{}, false, m.send(to, AppendAsk(nil, &a))
+			return Response{}, false, m.send(to, AppendRequest(nil, &a))
 		},
 		Sequencer: func() (uint64, uint64) {
 			if m.view.Ownership.Released {
@@ -119,12 +119,12 @@ func (m *scenarioMember) restart(quorum bool) {
 	}
 }
 
-func (m *scenarioMember) reply(to uint64, a Answer) {
+func (m *scenarioMember) reply(to uint64, a Response) {
 	if to == m.id {
-		m.client.Answer(&a)
+		m.client.HandleResponse(&a)
 		return
 	}
-	if err := m.send(to, AppendAnswer(nil, &a)); err != nil {
+	if err := m.send(to, AppendResponse(nil, &a)); err != nil {
 		m.s.say("member %d could not answer member %d", m.id, to)
 	}
 }
@@ -179,7 +179,7 @@ func (s *scenario) append(by uint64, c any) *kvdpb.PlacementResult {
 	return res
 }
 
-func stampString(s ownership.Stamp, base time.Duration) string {
+func readingString(s ownership.Reading, base time.Duration) string {
 	out := fmt.Sprintf("epoch=%d reading=%v map=%d compact=%d", s.SeqEpoch, s.Reading-base, s.MapVersion, s.CompactRevision)
 	if s.AuthVersion != 0 {
 		out += fmt.Sprintf(" auth=%d", s.AuthVersion)
@@ -189,16 +189,16 @@ func stampString(s ownership.Stamp, base time.Duration) string {
 
 func (s *scenario) frameString(f scenarioFrame, to uint64) string {
 	switch f.frame[0] {
-	case FrameAsk:
-		a, err := DecodeAsk(f.frame)
+	case FrameRequest:
+		a, err := DecodeRequest(f.frame)
 		require.NoError(s.t, err)
 		out := fmt.Sprintf("%d->%d ask lane=%d number=%d count=%d", f.from, to, a.lane, a.Number%firstReading, a.Count)
 		if a.auth != 0 {
 			out += fmt.Sprintf(" auth=%d", a.auth)
 		}
 		return out
-	case FrameAnswer:
-		a, err := DecodeAnswer(f.frame)
+	case FrameResponse:
+		a, err := DecodeResponse(f.frame)
 		require.NoError(s.t, err)
 		what := [...]string{"answered", "not serving", "not the sequencer", "refused"}[a.verdict]
 		out := fmt.Sprintf("%d->%d %s lane=%d number=%d epoch=%d", f.from, to, what, a.lane, a.number%firstReading, a.stamp.SeqEpoch)
@@ -225,15 +225,15 @@ func (s *scenario) collect() {
 				}
 				owner := s.member(1)
 				for _, m := range s.members {
-					if m.seq.mu.epoch == o.grant.Stamp.SeqEpoch && m.seq.mu.phase != Idle {
+					if m.seq.mu.epoch == o.grant.Reading.SeqEpoch && m.seq.mu.phase != Idle {
 						owner = m
 					}
 				}
 				base := time.Duration(owner.id) * time.Hour
 				if c.w.n == 0 {
-					s.say("%s: current %d, %s", c.name, o.grant.First, stampString(o.grant.Stamp, base))
+					s.say("%s: current %d, %s", c.name, o.grant.First, readingString(o.grant.Reading, base))
 				} else {
-					s.say("%s: %d to %d, %s", c.name, o.grant.First, o.grant.First+c.w.n-1, stampString(o.grant.Stamp, base))
+					s.say("%s: %d to %d, %s", c.name, o.grant.First, o.grant.First+c.w.n-1, readingString(o.grant.Reading, base))
 				}
 				return true
 			default:
@@ -348,7 +348,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		case err != nil:
 			s.say("%v", err)
 		case ok:
-			s.say("%d, %s", g.First, stampString(g.Stamp, time.Duration(id)*time.Hour))
+			s.say("%d, %s", g.First, readingString(g.Reading, time.Duration(id)*time.Hour))
 		default:
 			s.say("no")
 		}
@@ -385,12 +385,12 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			if d.Cmd == "duplicate" {
 				m.wire = append(m.wire, f)
 			}
-			if f.frame[0] == FrameAsk {
-				a, _ := DecodeAsk(f.frame)
+			if f.frame[0] == FrameRequest {
+				a, _ := DecodeRequest(f.frame)
 				m.seq.Handle(f.from, a)
 			} else {
-				a, _ := DecodeAnswer(f.frame)
-				m.client.Answer(&a)
+				a, _ := DecodeResponse(f.frame)
+				m.client.HandleResponse(&a)
 			}
 		}
 	case "break", "mend":

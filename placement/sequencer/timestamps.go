@@ -16,7 +16,7 @@ func (s *Sequencer) timestampLocked() {
 	if s.WallClock == nil {
 		return
 	}
-	m := clusterstate.Moment{Revision: s.mu.next - 1, UnixMillis: s.WallClock().UnixMilli()}
+	m := clusterstate.PointInTime{Revision: s.mu.next - 1, UnixMillis: s.WallClock().UnixMilli()}
 	all := s.mu.timestamps
 	if n := len(all); n > 0 && all[n-1].UnixMillis/1000 == m.UnixMillis/1000 {
 		all = all[:n-1]
@@ -29,10 +29,10 @@ func (s *Sequencer) timestampLocked() {
 // Timestamps returns the times at which this process assigned the revisions above recorded, one per
 // second, oldest first. It forgets the others. The timestamps outlive the epoch, so that a
 // successor can record them.
-func (s *Sequencer) Timestamps(recorded int64) []clusterstate.Moment {
+func (s *Sequencer) Timestamps(recorded int64) []clusterstate.PointInTime {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.timestamps = slices.DeleteFunc(s.mu.timestamps, func(m clusterstate.Moment) bool { return m.Revision <= recorded })
+	s.mu.timestamps = slices.DeleteFunc(s.mu.timestamps, func(m clusterstate.PointInTime) bool { return m.Revision <= recorded })
 	return slices.Clone(s.mu.timestamps)
 }
 

@@ -75,7 +75,8 @@ func portRange(first, last *int) *value {
 		return fmt.Sprintf("%d-%d", *first, *last)
 	}
 	v.set = func(s string) error {
-		if *first, *last = 0, 0; s == "" {
+		*first, *last = 0, 0
+		if s == "" {
 			return nil
 		}
 		from, to, _ := strings.Cut(s, "-")

@@ -125,10 +125,11 @@ func size[T uint | int64](p *T) *value {
 		parsed, err := strconv.ParseInt(s, 0, 64)
 		if errors.Is(err, strconv.ErrSyntax) {
 			var bytes uint64
-			if bytes, err = bytesize.Parse(s); err != nil {
+			if bytes, err = bytesize.ParseSize(s); err != nil {
 				return expected(strconv.ErrSyntax, what)
 			}
-			if parsed = int64(bytes); bytes > math.MaxInt64 {
+			parsed = int64(bytes)
+			if bytes > math.MaxInt64 {
 				err = strconv.ErrRange
 			}
 		}

@@ -117,7 +117,7 @@ type monitored struct {
 
 func (m *monitored) add(conn net.Conn) net.Conn {
 	c := &monitor{Conn: conn, all: m}
-	c.last.Store(monotime.Now())
+	c.last.Store(monotime.MonoNow())
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.open == nil {
@@ -132,7 +132,7 @@ func (m *monitored) evictIdle() bool {
 	m.mu.Lock()
 	var oldest *monitor
 	for c := range m.open {
-		if !c.asked.Load() && (oldest == nil || c.last.Load() < oldest.last.Load()) {
+		if !c.pending.Load() && (oldest == nil || c.last.Load() < oldest.last.Load()) {
 			oldest = c
 		}
 	}
@@ -150,22 +150,22 @@ type monitor struct {
 	net.Conn
 	all *monitored
 	// last is the time of the last read or write. asked is set while a request awaits its response.
-	last  atomic.Int64
-	asked atomic.Bool
+	last    atomic.Int64
+	pending atomic.Bool
 }
 
 func (c *monitor) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.last.Store(monotime.Now())
-		c.asked.Store(true)
+		c.last.Store(monotime.MonoNow())
+		c.pending.Store(true)
 	}
 	return n, err
 }
 
 func (c *monitor) Write(b []byte) (int, error) {
-	c.last.Store(monotime.Now())
-	c.asked.Store(false)
+	c.last.Store(monotime.MonoNow())
+	c.pending.Store(false)
 	return c.Conn.Write(b)
 }
 

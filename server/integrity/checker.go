@@ -40,7 +40,7 @@ type Replicas interface {
 // Alarms raises cluster-wide alarms.
 type Alarms interface {
 	RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error
-	StandingAlarms() []*kvdpb.Alarm
+	ActiveAlarms() []*kvdpb.Alarm
 }
 
 // Placement is a replica of the placement group. *placement.Node implements it.
@@ -142,7 +142,8 @@ func (c *Checker) run() {
 		owned := c.owned()
 		c.failures.keep(owned)
 		for _, id := range owned {
-			if c.check(id); c.ctx.Err() != nil {
+			c.check(id)
+			if c.ctx.Err() != nil {
 				return
 			}
 		}
@@ -231,7 +232,7 @@ func (c *Checker) raise(member uint64, found *comparison) {
 		// placement group replica cannot be rebuilt; its whole member must be replaced.
 		shards, what = nil, "a member's replica of the placement group differs from that of the others: remove the member and add it again"
 	}
-	for _, a := range c.cfg.Alarms.StandingAlarms() {
+	for _, a := range c.cfg.Alarms.ActiveAlarms() {
 		told := slices.Contains(a.Shards, found.shard) || (len(shards) == 0 && len(a.Shards) == 0)
 		if a.Member == member && a.Type == kvdpb.Alarm_CORRUPT && a.Cause == kvdpb.Alarm_CHECK && told {
 			return
@@ -273,7 +274,8 @@ func (f *failures) record(shard uint64, err error, now time.Time) bool {
 		return false
 	}
 	s, ok := f.shards[shard]
-	if s.last = now; !ok {
+	s.last = now
+	if !ok {
 		s.first = now
 	}
 	f.shards[shard] = s

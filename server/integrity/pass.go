@@ -43,7 +43,8 @@ func (p *pass) next() bool {
 func (p *pass) compare(ctx context.Context) *comparison {
 	c := p.c
 	d := c.cfg.Descriptor(p.shard)
-	if p.end = nil; d == nil {
+	p.end = nil
+	if d == nil {
 		return nil
 	}
 	own, call, err := p.hashOwn(ctx)
@@ -54,12 +55,12 @@ func (p *pass) compare(ctx context.Context) *comparison {
 	found := &comparison{shard: p.shard, revision: call.Revision, own: c.cfg.Member,
 		replicas: len(d.Replicas), ids: make(map[uint64]uint64, len(d.Replicas)),
 		hashes: hashes{c.cfg.Member: uint64(own.Hash)}, leases: hashes{c.cfg.Member: own.LeaseHash}}
-	answers, errs := make([]*kvdpb.HashAnswer, len(d.Replicas)), make([]error, len(d.Replicas))
+	responses, errs := make([]*kvdpb.HashAnswer, len(d.Replicas)), make([]error, len(d.Replicas))
 	var wg sync.WaitGroup
 	for i, r := range d.Replicas {
 		found.ids[r.Member] = r.Replica
 		if r.Member != c.cfg.Member && !r.Joining && !p.timedOut[r.Member] {
-			wg.Go(func() { answers[i], errs[i] = c.ask(ctx, r.Member, call, own) })
+			wg.Go(func() { responses[i], errs[i] = c.requestHash(ctx, r.Member, call, own) })
 		}
 	}
 	wg.Wait()
@@ -68,8 +69,8 @@ func (p *pass) compare(ctx context.Context) *comparison {
 		case err != nil:
 			p.err = fmt.Errorf("member %s: %w", hex(r.Member), err)
 			p.timedOut[r.Member] = ctx.Err() != nil
-		case answers[i] != nil:
-			found.add(r.Member, answers[i], own)
+		case responses[i] != nil:
+			found.add(r.Member, responses[i], own)
 		}
 	}
 	if len(found.hashes) < 2 {
@@ -92,15 +93,16 @@ func (p *pass) hashOwn(ctx context.Context) (*kvdpb.HashAnswer, *kvdpb.HashCall,
 	// Hash only the history since the compaction revision, because the other members may discard
 	// older history before they hash it.
 	call.CompactRevision = min(p.c.cfg.Compacted(), call.Revision)
-	answer, rest, err := hashOf(ctx, view, call, partBytes)
-	if p.end = rest; rest != nil || p.start == nil {
+	response, rest, err := hashOf(ctx, view, call, partBytes)
+	p.end = rest
+	if rest != nil || p.start == nil {
 		call.End = rest
 	}
-	return answer, call, err
+	return response, call, err
 }
 
-// ask returns another member's hash, if it can be compared with own.
-func (c *Checker) ask(ctx context.Context, member uint64, call *kvdpb.HashCall, own *kvdpb.HashAnswer) (*kvdpb.HashAnswer, error) {
+// requestHash returns another member's hash, if it can be compared with own.
+func (c *Checker) requestHash(ctx context.Context, member uint64, call *kvdpb.HashCall, own *kvdpb.HashAnswer) (*kvdpb.HashAnswer, error) {
 	conn, err := c.cfg.Conn(member)
 	if err != nil {
 		return nil, err

@@ -63,7 +63,7 @@ func newShardChecker(replicas ...*fakeReplica) (*Checker, *fakeAlarms) {
 	c := New(Config{Member: 1, Alarms: alarms, Period: time.Minute, Descriptor: func(uint64) *kvdpb.Descriptor { return d },
 		Compacted: func() int64 { return 0 }, Logger: zap.NewNop(),
 		Conn: func(member uint64) (grpc.ClientConnInterface, error) {
-			return testconn.Func(func(ctx context.Context, req any) (proto.Message, error) {
+			return testconn.ConnFunc(func(ctx context.Context, req any) (proto.Message, error) {
 				r, call := replicas[member-1], proto.CloneOf(req.(*kvdpb.HashCall))
 				return (&server{c: &Checker{open: r.open}, slots: make(chan struct{}, 1)}).Hash(ctx, call)
 			}), nil
@@ -79,7 +79,7 @@ func TestCheckCoversEveryPartOfLargeShard(t *testing.T) {
 				third := healthy
 				c, alarms := newShardChecker(&healthy, &healthy, &third)
 				c.check(7)
-				require.Empty(t, alarms.standing)
+				require.Empty(t, alarms.active)
 				require.Empty(t, c.failures.shards)
 				if i < len(third.values) {
 					third.values[i]++
@@ -87,8 +87,8 @@ func TestCheckCoversEveryPartOfLargeShard(t *testing.T) {
 					third.leases++
 				}
 				c.check(7)
-				require.Len(t, alarms.standing, 1)
-				require.EqualValues(t, 3, alarms.standing[0].Member)
+				require.Len(t, alarms.active, 1)
+				require.EqualValues(t, 3, alarms.active[0].Member)
 			}
 		}
 	})
@@ -107,6 +107,6 @@ func TestChecksThatKeepFailingAreReported(t *testing.T) {
 		third.frozen = false
 		c.check(7)
 		require.Empty(t, c.Unchecked())
-		require.Empty(t, alarms.standing)
+		require.Empty(t, alarms.active)
 	})
 }

@@ -45,17 +45,17 @@ func (s *server) Hash(ctx context.Context, call *kvdpb.HashCall) (*kvdpb.HashAns
 	}
 	view, err := s.c.open(ctx, call)
 	if err != nil {
-		return nil, answerError(err)
+		return nil, statusError(err)
 	}
 	defer view.Close()
 	if call.Revision > view.Revision() {
 		return nil, status.Error(codes.FailedPrecondition, "kvd: hash at a revision above the copy's")
 	}
-	answer, _, err := hashOf(ctx, view, call, math.MaxInt64)
+	response, _, err := hashOf(ctx, view, call, math.MaxInt64)
 	if err != nil {
-		return nil, answerError(err)
+		return nil, statusError(err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // maxIndexes limits the number of indexes in one request.
@@ -85,8 +85,8 @@ func (s *server) State(ctx context.Context, call *kvdpb.StateCall) (*kvdpb.State
 	return &kvdpb.StateAnswer{Index: index, Hash: hash}, nil
 }
 
-// answerError converts an error to a gRPC status whose code shows whether a retry can succeed.
-func answerError(err error) error {
+// statusError converts an error to a gRPC status whose code shows whether a retry can succeed.
+func statusError(err error) error {
 	code := codes.Unavailable
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
@@ -126,22 +126,22 @@ func (c *Checker) openReplica(ctx context.Context, call *kvdpb.HashCall) (snapsh
 
 // hashOf hashes the requested keys. If it stops early after maxBytes, rest is the next key.
 func hashOf(ctx context.Context, view snapshot, call *kvdpb.HashCall, maxBytes int64) (_ *kvdpb.HashAnswer, rest []byte, err error) {
-	answer := &kvdpb.HashAnswer{CompactRevision: max(call.CompactRevision, view.CompactRevision()), Partial: len(call.End) > 0}
+	response := &kvdpb.HashAnswer{CompactRevision: max(call.CompactRevision, view.CompactRevision()), Partial: len(call.End) > 0}
 	span, rev := view.Span(), call.Revision
-	if answer.Partial {
+	if response.Partial {
 		span = span.Intersect(keyspace.Span{Start: call.Start, End: call.End})
 	}
 	if rev < view.CompactRevision() && rev == view.Revision() {
 		rev = 0 // The last revision of an idle shard is compacted, but it is still the newest state.
 	}
-	if answer.Hash, rest, err = view.HashPart(ctx, span, answer.CompactRevision, rev, maxBytes); err != nil {
+	if response.Hash, rest, err = view.HashPart(ctx, span, response.CompactRevision, rev, maxBytes); err != nil {
 		return nil, nil, fmt.Errorf("hash replica: %w", err)
 	}
 	if bytes.Equal(rest, span.End) {
 		rest = nil
 	}
 	if bytes.Equal(span.Start, view.Span().Start) {
-		answer.LeaseState, answer.LeaseHash, err = view.Leases()
+		response.LeaseState, response.LeaseHash, err = view.Leases()
 	}
-	return answer, rest, err
+	return response, rest, err
 }

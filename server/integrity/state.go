@@ -26,37 +26,37 @@ func (c *Checker) checkState() {
 func (c *Checker) compareState(ctx context.Context) *comparison {
 	members := c.cfg.Placement.Members()
 	indexes := c.cfg.Placement.StateIndexes()
-	answers := c.askStates(ctx, members, indexes)
-	if len(answers) == 0 {
+	responses := c.requestStates(ctx, members, indexes)
+	if len(responses) == 0 {
 		return nil
 	}
 	// If the members returned hashes for different Raft indexes, query them again at the lowest of
 	// those indexes.
-	common := slices.MinFunc(answers, func(a, b stateAnswer) int { return int(a.Index) - int(b.Index) }).Index
-	if slices.ContainsFunc(answers, func(a stateAnswer) bool { return a.Index != common }) {
-		answers = c.askStates(ctx, members, []uint64{common})
+	common := slices.MinFunc(responses, func(a, b stateResponse) int { return int(a.Index) - int(b.Index) }).Index
+	if slices.ContainsFunc(responses, func(a stateResponse) bool { return a.Index != common }) {
+		responses = c.requestStates(ctx, members, []uint64{common})
 	}
 	index, own, err := c.cfg.Placement.StateHash([]uint64{common})
-	if err != nil || index != common || len(answers) == 0 {
+	if err != nil || index != common || len(responses) == 0 {
 		c.log.Debug("the placement group could not be compared now", zap.Uint64("index", common), zap.Error(err))
 		return nil
 	}
 	found := &comparison{shard: placementGroup, revision: int64(common), own: c.cfg.Member, replicas: len(members),
 		hashes: hashes{c.cfg.Member: own}}
-	for _, a := range answers {
+	for _, a := range responses {
 		found.hashes[a.member] = a.Hash
 	}
 	c.compared.Add(1)
 	return found
 }
 
-type stateAnswer struct {
+type stateResponse struct {
 	member uint64
 	*kvdpb.StateAnswer
 }
 
-// askStates queries all other members concurrently.
-func (c *Checker) askStates(ctx context.Context, members []*kvdpb.Member, indexes []uint64) (answers []stateAnswer) {
+// requestStates queries all other members concurrently.
+func (c *Checker) requestStates(ctx context.Context, members []*kvdpb.Member, indexes []uint64) (responses []stateResponse) {
 	others := slices.DeleteFunc(slices.Clone(members), func(m *kvdpb.Member) bool { return m.Id == c.cfg.Member })
 	silent, _ := poll.All(ctx, others, func(member uint64) (*kvdpb.StateAnswer, error) {
 		conn, err := c.cfg.Conn(member)
@@ -64,10 +64,12 @@ func (c *Checker) askStates(ctx context.Context, members []*kvdpb.Member, indexe
 			return nil, err
 		}
 		return kvdpb.NewIntegrityClient(conn).State(ctx, &kvdpb.StateCall{Indexes: indexes, Scheme: placement.HashScheme})
-	}, func(m *kvdpb.Member, answer *kvdpb.StateAnswer) { answers = append(answers, stateAnswer{m.Id, answer}) })
+	}, func(m *kvdpb.Member, response *kvdpb.StateAnswer) {
+		responses = append(responses, stateResponse{m.Id, response})
+	})
 	for _, m := range silent {
 		c.log.Debug("a member's replica of the placement group could not be compared",
 			zap.String("member-id", hex(m.MemberId)), zap.String("error", m.Why))
 	}
-	return answers
+	return responses
 }

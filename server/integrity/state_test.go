@@ -36,17 +36,17 @@ func (p *fakePlacement) StateHash(indexes []uint64) (index, hash uint64, err err
 }
 
 // fakeAlarms records the alarms that were raised.
-type fakeAlarms struct{ standing []*kvdpb.Alarm }
+type fakeAlarms struct{ active []*kvdpb.Alarm }
 
-func (a *fakeAlarms) StandingAlarms() []*kvdpb.Alarm { return a.standing }
+func (a *fakeAlarms) ActiveAlarms() []*kvdpb.Alarm { return a.active }
 
 func (a *fakeAlarms) RaiseAlarm(_ context.Context, alarm *kvdpb.Alarm) error {
-	a.standing = append(a.standing, alarm)
+	a.active = append(a.active, alarm)
 	return nil
 }
 
 // stateConn calls another member's checker, which must also reject an unknown hash scheme.
-func stateConn(to *server) testconn.Func {
+func stateConn(to *server) testconn.ConnFunc {
 	return func(ctx context.Context, req any) (proto.Message, error) {
 		call := req.(*kvdpb.StateCall)
 		if _, err := to.State(ctx, &kvdpb.StateCall{Indexes: call.Indexes, Scheme: call.Scheme + 1}); err == nil {
@@ -87,14 +87,14 @@ func TestDivergedPlacementReplicaRaisesCorruptAlarm(t *testing.T) {
 				Conn: func(member uint64) (grpc.ClientConnInterface, error) {
 					p := c.others[member-2]
 					if p == nil {
-						return testconn.Func(nil), nil
+						return testconn.ConnFunc(nil), nil
 					}
 					return stateConn(&server{c: New(Config{Placement: p}), slots: make(chan struct{}, 1)}), nil
 				}})
 			checker.checkState()
 			checker.checkState()
 			var diverged []uint64
-			for _, a := range alarms.standing {
+			for _, a := range alarms.active {
 				require.Equal(t, kvdpb.Alarm_CORRUPT, a.Type)
 				require.Empty(t, a.Shards, "there is no shard to rebuild")
 				diverged = append(diverged, a.Member)

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// askTimeout limits a request for this member's shares of the rate limits.
-const askTimeout = time.Second
+// queryTimeout limits a request for this member's shares of the rate limits.
+const queryTimeout = time.Second
 
 // Config configures Limits. All fields are required.
 type Config struct {
@@ -118,7 +118,7 @@ func (l *Limits) round(ctx context.Context) (rests bool) {
 		return rests
 	}
 	request := &kvdpb.LimitShareRequest{MemberId: l.cfg.Member, Needs: needs}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var told *kvdpb.LimitShareResponse
 	var err error

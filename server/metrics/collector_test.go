@@ -28,7 +28,7 @@ func nothing[T any]() (zero T) { return zero }
 
 // fakeSources returns Sources with values that the test controls.
 func fakeSources(raft *multiraft.Stats) Sources {
-	h := histogram.New(time.Millisecond, 3)
+	h := histogram.NewHistogram(time.Millisecond, 3)
 	h.Observe(3 * time.Millisecond)
 	h.Observe(time.Hour)
 	return Sources{
@@ -41,14 +41,14 @@ func fakeSources(raft *multiraft.Stats) Sources {
 			return []peer.Status{{Member: 0xdef, Connected: true, Sent: 10, Failures: 2, RTTs: h.Snapshot(), RTT: time.Second}}
 		},
 		Links:   func() []router.LinkStats { return []router.LinkStats{{Member: 0xdef, Calls: 5, InFlight: 1}} },
-		Ranges:  func() router.RangeStats { return router.RangeStats{Owned: 3, Copied: 2, Asked: 1} },
+		Ranges:  func() router.RangeStats { return router.RangeStats{Owned: 3, Copied: 2, Remote: 1} },
 		Watches: func() watch.Stats { return watch.Stats{Watchers: 3} },
 		View: func() *clusterstate.View {
 			return &clusterstate.View{Index: 4, Map: &clusterstate.Map{}, Auth: &authstate.State{},
 				CompactRevision: 6, Members: []*kvdpb.Member{{Id: 0xabc}, {Id: 0xdef}}}
 		},
 		Counters: &sequencer.Counters{}, Replicas: func(func(*shard.Replica) bool) {}, LeaderChanges: func() uint64 { return 2 },
-		Applied: nothing[uint64], Leases: nothing[LeaseStats], Damaged: nothing[int], Fragile: nothing[int], Ballast: nothing[int64],
+		Applied: nothing[uint64], Leases: nothing[LeaseStats], Corrupt: nothing[int], Fragile: nothing[int], Ballast: nothing[int64],
 		Descriptors: nothing[descriptors.Stats], Certificates: nothing[[]*kvdpb.CertificateLife], Archiver: nothing[*kvdpb.ArchiverReport],
 		Limits: nothing[[]*kvdpb.LimitState], Integrity: func() (compared, differed uint64) { return 0, 0 },
 	}

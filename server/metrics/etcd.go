@@ -18,7 +18,7 @@ func zero(*snapshot) float64 { return 0 }
 // none returns a function that always yields an empty histogram. The arguments give the histogram
 // the same buckets as the corresponding etcd metric.
 func none(lowest time.Duration, n int) func(*snapshot) histogram.Snapshot {
-	empty := histogram.New(lowest, n).Snapshot()
+	empty := histogram.NewHistogram(lowest, n).Snapshot()
 	return func(*snapshot) histogram.Snapshot { return empty }
 }
 
@@ -201,7 +201,7 @@ var distributions = []distribution{
 // orNone replaces a histogram without buckets, which a closed Raft log returns, with an empty one.
 func orNone(h histogram.Snapshot) histogram.Snapshot {
 	if len(h.Bounds) == 0 {
-		return histogram.New(time.Millisecond, 14).Snapshot()
+		return histogram.NewHistogram(time.Millisecond, 14).Snapshot()
 	}
 	return h
 }

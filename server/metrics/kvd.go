@@ -114,7 +114,7 @@ var kvdScalars = []scalar{
 	{"kvd_log_lines_dropped_total", "Total number of log lines that were dropped because a log output was blocked or failed.",
 		counter, func(*snapshot) float64 { return float64(logqueue.Dropped()) }},
 	{"kvd_damaged_replicas", "The number of this member's replicas that are damaged and have not been replaced yet.",
-		gauge, func(s *snapshot) float64 { return float64(s.Damaged()) }},
+		gauge, func(s *snapshot) float64 { return float64(s.Corrupt()) }},
 	{"kvd_fragile_groups",
 		"The number of raft groups that would lose quorum if one more member failed, " +
 			"although the cluster is large enough to tolerate that. Reported by the leader; 0 on other members.",
@@ -203,7 +203,7 @@ var kvdVectors = []vector{
 		counter, []string{"read_by"}, func(s *snapshot, show func(float64, ...string)) {
 			show(float64(s.ranges.Owned), "owner_here")
 			show(float64(s.ranges.Copied), "own_copy")
-			show(float64(s.ranges.Asked), "other_member")
+			show(float64(s.ranges.Remote), "other_member")
 		}},
 	{"kvd_limit_used_total", "Usage of a rate limit by this member's clients, by what the limit counts: requests, writes or bytes.",
 		counter, limitLabels, limitUses(func(u *kvdpb.LimitUse) uint64 { return u.Used })},

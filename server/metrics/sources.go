@@ -39,8 +39,8 @@ type Sources struct {
 	Leases func() LeaseStats
 	// Integrity returns the number of replica comparisons, and how many found a difference.
 	Integrity func() (compared, differed uint64)
-	// Damaged returns the number of this member's corrupt replicas.
-	Damaged func() int
+	// Corrupt returns the number of this member's corrupt replicas.
+	Corrupt func() int
 	// Fragile counts the raft groups that currently tolerate no failure. Only the sequencer's
 	// member counts them.
 	Fragile func() int

@@ -71,9 +71,9 @@ func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Oper
 		c.mu.owners[d.Shard] = d.Replicas[0].Member
 	}
 	o := New(Config{
-		Member: self, Alive: func(m uint64) bool { return !c.lost[m] }, AskReplica: c.ask, Logger: zap.NewNop(),
+		Member: self, Alive: func(m uint64) bool { return !c.lost[m] }, QueryReplica: c.replicaStatus, Logger: zap.NewNop(),
 		MaxShards: func() uint64 { return 0 },
-		Room: func(_ context.Context, members []uint64) error {
+		CheckCapacity: func(_ context.Context, members []uint64) error {
 			for _, m := range members {
 				if c.full[m] {
 					return status.Errorf(codes.ResourceExhausted, "member %d has no room", m)
@@ -185,8 +185,8 @@ func (c *cluster) owner(shard uint64) uint64 {
 	return c.mu.owners[shard]
 }
 
-// ask returns the simulated status of a member's replica.
-func (c *cluster) ask(_ context.Context, member, id uint64) (*kvdpb.ReplicaStatus, error) {
+// replicaStatus returns the simulated status of a member's replica.
+func (c *cluster) replicaStatus(_ context.Context, member, id uint64) (*kvdpb.ReplicaStatus, error) {
 	if c.lost[member] {
 		return nil, errors.New("not connected")
 	}
@@ -276,7 +276,7 @@ func (c *cluster) ListOperations(context.Context) (*kvdpb.ListOperationsResponse
 }
 
 func (c *cluster) Shard(ctx context.Context, id uint64) (router.ShardInfo, error) {
-	st, err := c.ask(ctx, c.owner(id), id)
+	st, err := c.replicaStatus(ctx, c.owner(id), id)
 	if err == nil {
 		st.SizeBytes = c.bytes
 	}

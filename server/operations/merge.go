@@ -111,13 +111,13 @@ func (o *Operations) checkMoves(ctx context.Context, left, right *kvdpb.Descript
 			receivers = append(receivers, r.Member)
 		}
 	}
-	return o.cfg.Room(ctx, receivers)
+	return o.cfg.CheckCapacity(ctx, receivers)
 }
 
 // submitMerge hands a merge to the leader's scheduler, and again to each new leader, until the
 // merge has begun. The attempt is 0 if the merge has already completed.
 func (o *Operations) submitMerge(ctx context.Context, left, right uint64) (attempt uint64, err error) {
-	resp, err := askLeader(ctx, o, &kvdpb.SubmitMergeRequest{Left: left, Right: right}, o.balancer.SubmitMerge, kvdpb.LoadsClient.SubmitMerge)
+	resp, err := requestLeader(ctx, o, &kvdpb.SubmitMergeRequest{Left: left, Right: right}, o.balancer.SubmitMerge, kvdpb.LoadsClient.SubmitMerge)
 	if status.Code(err) == codes.DeadlineExceeded {
 		return 0, status.Errorf(codes.DeadlineExceeded, "kvd: the merge of shard %d into shard %d has not begun yet; "+
 			"if kvctl shard rebalance lists it, it continues in the background", right, left)
@@ -133,7 +133,7 @@ func (o *Operations) submitMerge(ctx context.Context, left, right uint64) (attem
 func (o *Operations) withdrawMerge(ctx context.Context, id uint64) (what string, err error) {
 	limited, cancel := context.WithTimeout(ctx, schedulerTimeout)
 	defer cancel()
-	resp, err := askLeader(limited, o, &kvdpb.WithdrawMergeRequest{Shard: id}, o.balancer.WithdrawMerge, kvdpb.LoadsClient.WithdrawMerge)
+	resp, err := requestLeader(limited, o, &kvdpb.WithdrawMergeRequest{Shard: id}, o.balancer.WithdrawMerge, kvdpb.LoadsClient.WithdrawMerge)
 	if err != nil || resp.Right == 0 {
 		return "", nil // canceling the move also ends its merge
 	}

@@ -68,7 +68,7 @@ func (b *Balancer) MeasureLoad(ctx context.Context, boundaries bool) *scheduler.
 	set.MergeEmpty = set.MergeEmpty && v.Standby() == nil // a standby rejects merges
 	set.MaxShards = int(min(b.o.cfg.MaxShards(), math.MaxInt32))
 	o := balance.Observation{Sequencer: b.o.cfg.Member, Settings: set}
-	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: boundaries})
+	now := b.requestReports(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: boundaries})
 	loads, owners, rates := map[uint64]*kvdpb.ShardLoad{}, map[uint64]uint64{}, map[uint64]requestRates{}
 	last := map[uint64]timedReport{}
 	for _, m := range v.Members {
@@ -185,8 +185,8 @@ func follows(before, now timedReport) bool {
 	return before.report != nil && before.report.Incarnation == now.report.Incarnation && now.at.Sub(before.at) >= time.Second
 }
 
-// ask requests the members' reports concurrently.
-func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, req *kvdpb.LoadRequest) map[uint64]timedReport {
+// requestReports requests the members' reports concurrently.
+func (b *Balancer) requestReports(ctx context.Context, members []*kvdpb.Member, req *kvdpb.LoadRequest) map[uint64]timedReport {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	reports, silent := b.o.cfg.Reports.All(ctx, members, &kvdpb.SectionsRequest{Load: req}, reportTimeout)

@@ -67,11 +67,11 @@ type Config struct {
 	Alive func(member uint64) bool
 	// Reports requests the members' load.
 	Reports *poll.Reports
-	// AskReplica requests the status of a shard's replica from another member.
-	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// Room returns an error if one of the members has no capacity for another shard. The error
+	// QueryReplica requests the status of a shard's replica from another member.
+	QueryReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
+	// CheckCapacity returns an error if one of the members has no capacity for another shard. The error
 	// names that member.
-	Room func(ctx context.Context, members []uint64) error
+	CheckCapacity func(ctx context.Context, members []uint64) error
 	// FreeBytes returns the disk's free space above the reserve. QuotaBytes is the member's quota,
 	// if it is positive.
 	FreeBytes  func() (bytes int64, known bool)
@@ -219,7 +219,7 @@ func (o *Operations) owns(ctx context.Context, id, member uint64) bool {
 // status returns the status of a shard's replica on member, which may be the local member.
 func (o *Operations) status(ctx context.Context, id, member uint64) (*kvdpb.ReplicaStatus, error) {
 	if member != o.cfg.Member {
-		return o.cfg.AskReplica(ctx, member, id)
+		return o.cfg.QueryReplica(ctx, member, id)
 	}
 	r, ok := o.cfg.Manager.Replica(id)
 	if !ok {
@@ -247,7 +247,7 @@ func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (
 	if d.ReplicaOn(to) != nil {
 		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s already has a replica of shard %d", o.Name(to), id)
 	}
-	if err := o.cfg.Room(ctx, []uint64{to}); err != nil {
+	if err := o.cfg.CheckCapacity(ctx, []uint64{to}); err != nil {
 		return 0, err
 	}
 	old := leaves.Replica

@@ -29,9 +29,9 @@ func callLeader[Req, Resp any](ctx context.Context, o *Operations, leader uint64
 	return remote(kvdpb.NewLoadsClient(conn), ctx, req)
 }
 
-// askLeader sends a request to the leader's scheduler. It repeats the request while there is no
+// requestLeader sends a request to the leader's scheduler. It repeats the request while there is no
 // leader, and whenever the leader changes before it has responded.
-func askLeader[Req, Resp any](ctx context.Context, o *Operations, req Req, local func(context.Context, Req) (Resp, error),
+func requestLeader[Req, Resp any](ctx context.Context, o *Operations, req Req, local func(context.Context, Req) (Resp, error),
 	remote func(kvdpb.LoadsClient, context.Context, Req, ...grpc.CallOption) (Resp, error)) (resp Resp, err error) {
 	for {
 		leader := o.placement.SequencerMember()
@@ -65,7 +65,7 @@ func (o *Operations) whileLeader(ctx context.Context, leader uint64) (context.Co
 
 // ListOperations returns the running and waiting operations of the leader's scheduler.
 func (o *Operations) ListOperations(ctx context.Context) (*kvdpb.ListOperationsResponse, error) {
-	return askLeader(ctx, o, &kvdpb.ListOperationsRequest{}, o.balancer.ListOperations, kvdpb.LoadsClient.ListOperations)
+	return requestLeader(ctx, o, &kvdpb.ListOperationsRequest{}, o.balancer.ListOperations, kvdpb.LoadsClient.ListOperations)
 }
 
 // ListOperations implements kvdpb.LoadsServer.

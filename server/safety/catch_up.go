@@ -56,15 +56,15 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 
 // reaches waits until the local replica of a Raft group has applied index or ctx is done. It
 // returns whether the replica is then Current, Behind or Absent.
-func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
+func (s *Safety) reaches(ctx context.Context, group, index uint64) State {
 	if group == placement.Shard {
 		return s.placementReaches(ctx, index)
 	}
 	r, ok := s.cfg.Replicas.Replica(group)
-	if !ok || s.cfg.Replicas.Harmed(group) || s.cfg.Paused(group) {
+	if !ok || s.cfg.Replicas.Corrupt(group) || s.cfg.Paused(group) {
 		return Absent
 	}
-	if phase := r.Phase(); phase == shard.PhaseBroken || phase == shard.PhaseUnfed {
+	if phase := r.Phase(); phase == shard.PhaseFailed || phase == shard.PhaseUnfed {
 		return Absent
 	}
 	if r.AwaitApplied(ctx, index) != nil {
@@ -76,7 +76,7 @@ func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 // placementReaches returns Current if the local replica of the placement group has applied index or
 // catches up before ctx ends, and otherwise Behind. It catches up with a Barrier call instead of
 // waiting for the index, because that group's applied index can advance without a notification.
-func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
+func (s *Safety) placementReaches(ctx context.Context, index uint64) State {
 	if s.cfg.Placement.View().Index >= index || s.cfg.Placement.Barrier(ctx) == nil {
 		return Current
 	}

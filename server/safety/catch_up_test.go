@@ -22,7 +22,7 @@ func TestSafeToStopFindsTheHungDiskOfAnIdleMember(t *testing.T) {
 		m4 := func(ctx context.Context, req any) (proto.Message, error) {
 			return idle.Reached(ctx, &kvdpb.ReachedRequest{TryDisk: req.(*kvdpb.ReachedRequest).TryDisk})
 		}
-		s := newTestSafety(map[uint64]testconn.Func{2: passesTrial, 3: passesTrial, 4: m4}, ownedByM2)
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: passesTrial, 3: passesTrial, 4: m4}, ownedByM2)
 		stop := func(member string) *kvdpb.SafeToStopResponse {
 			r, err := s.SafeToStop(t.Context(), &kvdpb.SafeToStopRequest{Members: []string{member}})
 			require.NoError(t, err)

@@ -6,14 +6,14 @@ import (
 	"github.com/kvd-io/kvd/internal/store/replication"
 )
 
-// Standing describes whether a voting replica can contribute to a quorum: it is Absent, Behind or
+// State describes whether a voting replica can contribute to a quorum: it is Absent, Behind or
 // Current.
-type Standing uint8
+type State uint8
 
 const (
 	// Absent means that the member is down or unresponsive, or that the replica is corrupt or being
 	// rebuilt.
-	Absent Standing = iota
+	Absent State = iota
 	// Behind means that the replica is running and replicating, but lacks some committed entries.
 	Behind
 	// Current means that the replica has all entries that were committed a moment ago.
@@ -22,8 +22,8 @@ const (
 
 // Voter is a replica that votes in its group.
 type Voter struct {
-	Member   uint64
-	Standing Standing
+	Member uint64
+	State  State
 	// Moving is set while the replica is being added or removed, so it may or may not have a vote.
 	Moving bool
 	// relayed is set if the voter is up to date, but counts as Behind because it has no direct link
@@ -32,13 +32,13 @@ type Voter struct {
 	cutFrom uint64
 }
 
-// standingWithout returns the voter's standing once the given members are gone. A broken link to
+// stateWithout returns the voter's standing once the given members are gone. A broken link to
 // one of them no longer matters then.
-func (v Voter) standingWithout(gone Members) Standing {
+func (v Voter) stateWithout(gone Members) State {
 	if v.relayed && gone[v.cutFrom] {
 		return Current
 	}
-	return v.Standing
+	return v.State
 }
 
 // Group is a raft group: a shard, or the placement group.
@@ -52,17 +52,17 @@ type Group struct {
 	Wanted int
 }
 
-// spares reports whether the group, at its intended size, can tolerate the failure of a voter.
-func (g *Group) spares() bool { return g.Wanted > 2 }
+// toleratesFailure reports whether the group, at its intended size, can tolerate the failure of a voter.
+func (g *Group) toleratesFailure() bool { return g.Wanted > 2 }
 
 // holds reports whether the group keeps a quorum without the given members. A voter counts toward
-// the quorum only if it is at least as up to date as the given Standing. A replica that is being
+// the quorum only if it is at least as up to date as the given State. A replica that is being
 // added or removed may or may not have a vote, so holds returns true only if there is a quorum in
 // both cases.
-func (g *Group) holds(least Standing, without Members) bool {
+func (g *Group) holds(least State, without Members) bool {
 	voters, count, moving := 0, 0, 0
 	for _, v := range g.Voters {
-		ok := v.standingWithout(without) >= least && !without[v.Member]
+		ok := v.stateWithout(without) >= least && !without[v.Member]
 		if v.Moving && ok {
 			// This healthy replica is being added or removed, so it may or may not have a vote.
 			// Assume that it has none. That is the worst case, because an additional healthy voter
@@ -160,14 +160,14 @@ func (g *Group) needs(member uint64, leaving Members) bool {
 	if g.holds(Behind, gone) {
 		return false
 	}
-	return g.spares() || v.Standing != Current || !g.holds(Current, leaving)
+	return g.toleratesFailure() || v.State != Current || !g.holds(Current, leaving)
 }
 
 // Fragile returns the groups that should tolerate a failure but currently do not.
 func Fragile(groups []Group) (fragile []*Group) {
 	for i := range groups {
 		g := &groups[i]
-		if !g.spares() {
+		if !g.toleratesFailure() {
 			continue
 		}
 		for _, v := range g.Voters {

@@ -10,7 +10,7 @@ import (
 // bruteForceHolds is a reference implementation of the quorum check (holds). A replica that is
 // being moved may or may not be a voter, so it tries every combination and requires a quorum in
 // each.
-func bruteForceHolds(g *Group, least Standing, without Members) bool {
+func bruteForceHolds(g *Group, least State, without Members) bool {
 	var moving []int
 	for i, v := range g.Voters {
 		if v.Moving {
@@ -29,7 +29,7 @@ func bruteForceHolds(g *Group, least Standing, without Members) bool {
 		for i, v := range g.Voters {
 			if votes[i] {
 				voters++
-				if v.Standing >= least && !without[v.Member] {
+				if v.State >= least && !without[v.Member] {
 					count++
 				}
 			}
@@ -48,7 +48,7 @@ func randomGroups(r *rand.Rand, members int) []Group {
 		g.ID, g.Wanted = uint64(i+1), 1+r.IntN(5)
 		for m := range members {
 			if r.IntN(3) > 0 {
-				g.Voters = append(g.Voters, Voter{Member: uint64(m + 1), Standing: Standing(r.IntN(3)), Moving: r.IntN(6) == 0})
+				g.Voters = append(g.Voters, Voter{Member: uint64(m + 1), State: State(r.IntN(3)), Moving: r.IntN(6) == 0})
 			}
 		}
 	}
@@ -93,10 +93,10 @@ func TestQuorumCheckMatchesBruteForce(t *testing.T) {
 
 // group returns a Raft group whose voters, on members 1, 2, 3, ..., are in the given states
 // (current, behind or absent).
-func group(wanted int, standings ...Standing) Group {
+func group(wanted int, states ...State) Group {
 	g := Group{ID: 7, Wanted: wanted}
-	for i, s := range standings {
-		g.Voters = append(g.Voters, Voter{Member: uint64(i + 1), Standing: s})
+	for i, s := range states {
+		g.Voters = append(g.Voters, Voter{Member: uint64(i + 1), State: s})
 	}
 	return g
 }
@@ -181,7 +181,7 @@ func TestAllowedMemberRemovalsNeverLoseQuorum(t *testing.T) {
 		for id := range 4 {
 			g := Group{ID: uint64(id + 1), Wanted: 3}
 			for _, m := range r.Perm(members)[:3] {
-				g.Voters = append(g.Voters, Voter{Member: uint64(m + 1), Standing: Current})
+				g.Voters = append(g.Voters, Voter{Member: uint64(m + 1), State: Current})
 			}
 			groups = append(groups, g)
 		}

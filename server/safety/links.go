@@ -52,14 +52,14 @@ func (p *Picture) brokenLinks() (all []brokenLink) {
 // vote times out.
 func (p *Picture) discountDisks() {
 	for _, member := range p.View.Everybody() {
-		a, report := p.answers[member], p.fitness[member]
+		a, report := p.reports[member], p.fitness[member]
 		slow := a != nil && a.slowSyncs
 		if !slow && report.GetOutOfInodes() == "" && report.GetPausedForSpace() == "" {
 			continue
 		}
 		for i := range p.Groups {
-			if v := p.Groups[i].voter(member); v != nil && v.Standing == Current {
-				v.Standing = Behind
+			if v := p.Groups[i].voter(member); v != nil && v.State == Current {
+				v.State = Behind
 			}
 		}
 	}
@@ -74,9 +74,9 @@ func (p *Picture) discountBrokenLinks() {
 			a, b := p.Groups[i].voter(l.a), p.Groups[i].voter(l.b)
 			switch {
 			case a == nil || b == nil:
-			case a.Standing == Current && b.Standing == Current:
-				b.Standing, b.relayed, b.cutFrom = Behind, true, a.Member
-			case (a.relayed || a.Standing == Current) && (b.relayed || b.Standing == Current):
+			case a.State == Current && b.State == Current:
+				b.State, b.relayed, b.cutFrom = Behind, true, a.Member
+			case (a.relayed || a.State == Current) && (b.relayed || b.State == Current):
 				a.cutFrom, b.cutFrom = 0, 0
 			}
 		}

@@ -11,7 +11,7 @@ import (
 
 func TestMemberThatRelaysTrafficBetweenTwoVotersIsNotSafeToStop(t *testing.T) {
 	p := &Picture{
-		Groups: []Group{{ID: 2, Wanted: 3, Voters: []Voter{{Member: 1, Standing: Current}, {Member: 2, Standing: Current}, {Member: 3, Standing: Current}}}},
+		Groups: []Group{{ID: 2, Wanted: 3, Voters: []Voter{{Member: 1, State: Current}, {Member: 2, State: Current}, {Member: 3, State: Current}}}},
 		fitness: map[uint64]*kvdpb.FitnessResponse{
 			1: {Relayed: []*kvdpb.RelayedLink{{MemberId: 2, Via: 3}}},
 			2: {Relayed: []*kvdpb.RelayedLink{{MemberId: 1, Via: 3}}},
@@ -43,7 +43,7 @@ func TestMissingLinkBetweenRemainingVotersMakesAStopUnsafe(t *testing.T) {
 		"a member outside the group": {[3]*kvdpb.FitnessResponse{missing(4), missing(), missing()}, 1, []uint64{1, 2, 3}},
 		"a member that is down":      {[3]*kvdpb.FitnessResponse{missing(5), missing(5), missing(5)}, 0, []uint64{1, 2, 3}},
 	} {
-		voters := []Voter{{Member: 1, Standing: Current}, {Member: 2, Standing: Current}, {Member: 3, Standing: Current}}
+		voters := []Voter{{Member: 1, State: Current}, {Member: 2, State: Current}, {Member: 3, State: Current}}
 		p := &Picture{
 			View:    &clusterstate.View{},
 			Groups:  []Group{{ID: 2, Wanted: 3, Voters: voters}},

@@ -43,8 +43,8 @@ type Placement interface {
 // Replicas provides this member's replicas. *manager.Manager implements it.
 type Replicas interface {
 	Replica(shard uint64) (*shard.Replica, bool)
-	// Harmed reports whether the local replica of a shard is known to be corrupt.
-	Harmed(shard uint64) bool
+	// Corrupt reports whether the local replica of a shard is known to be corrupt.
+	Corrupt(shard uint64) bool
 }
 
 // Tenants provides the state of the tenants that run on this cluster's members.
@@ -129,18 +129,18 @@ func (s *Safety) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterSafetyServer(
 type Picture struct {
 	View   *clusterstate.View
 	Groups []Group
-	// answers holds the reports of the members that responded. connected is the set of connected
+	// reports holds the reports of the members that responded. connected is the set of connected
 	// members, including those that did not respond.
-	answers   map[uint64]*answer
+	reports   map[uint64]*memberReport
 	connected Members
 	fitness   map[uint64]*kvdpb.FitnessResponse
 	// owners maps the shards whose routes the members have tried to their owners.
 	owners map[uint64]uint64
 }
 
-// answer is a member's report on its replicas.
-type answer struct {
-	standings map[uint64]Standing
+// memberReport is a member's report on its replicas.
+type memberReport struct {
+	states    map[uint64]State
 	ready     bool
 	notInSync string
 	// tried is set if the member has tried its routes, and failed lists those that did not respond.
@@ -178,24 +178,24 @@ func (s *Safety) look(ctx context.Context, d Depth) *Picture {
 // wait for the newest cluster state.
 func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo, d Depth) *Picture {
 	v := s.cfg.Placement.View()
-	p := &Picture{View: v, answers: map[uint64]*answer{}, connected: Members{}}
+	p := &Picture{View: v, reports: map[uint64]*memberReport{}, connected: Members{}}
 	for _, id := range v.Everybody() {
 		p.connected[id] = id == s.cfg.Member || s.cfg.Alive(id)
 	}
-	questions := map[uint64]*kvdpb.ReachedRequest{}
+	requests := map[uint64]*kvdpb.ReachedRequest{}
 	for _, id := range v.Everybody() {
 		// Every member has a replica of the placement group.
-		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.Disks}
+		requests[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.Disks}
 	}
 	if d.Routes {
 		p.owners = s.sample(infos)
 		for _, m := range v.Members {
-			questions[m.Id].TryShards = slices.Sorted(maps.Keys(p.owners))
+			requests[m.Id].TryShards = slices.Sorted(maps.Keys(p.owners))
 		}
 	}
 	for _, i := range infos {
 		for _, r := range i.Descriptor.Replicas {
-			if q := questions[r.Member]; q != nil {
+			if q := requests[r.Member]; q != nil {
 				q.Groups, q.Indexes = append(q.Groups, i.Descriptor.Shard), append(q.Indexes, i.Status.GetAppliedIndex())
 			}
 		}
@@ -203,13 +203,13 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo, d Depth) 
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	wg.Go(func() { p.fitness = s.cfg.Fitness(ctx) })
-	for id, q := range questions {
+	for id, q := range requests {
 		wg.Go(func() {
-			a, err := s.ask(ctx, id, q)
+			a, err := s.query(ctx, id, q)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
-				p.answers[id] = a
+				p.reports[id] = a
 			}
 		})
 	}
@@ -241,7 +241,7 @@ func (s *Safety) Fragile() int {
 // working returns the members that have responded and whose disks do not hang.
 func (p *Picture) working() Members {
 	working := Members{}
-	for id, a := range p.answers {
+	for id, a := range p.reports {
 		if a.hung == 0 {
 			working[id] = true
 		}
@@ -249,13 +249,13 @@ func (p *Picture) working() Members {
 	return working
 }
 
-// standing returns the state of a member's replica, or Absent if the member did not respond.
-func (p *Picture) standing(group, member uint64) Standing {
-	a := p.answers[member]
+// state returns the state of a member's replica, or Absent if the member did not respond.
+func (p *Picture) state(group, member uint64) State {
+	a := p.reports[member]
 	if a == nil {
 		return Absent
 	}
-	return a.standings[group]
+	return a.states[group]
 }
 
 // placementGroup returns the placement group with its voters. The result also includes the members
@@ -268,15 +268,15 @@ func (s *Safety) placementGroup(p *Picture) Group {
 		s.cfg.Logger.Debug("who votes in the placement group is not known", zap.Error(err))
 	}
 	for _, member := range voters {
-		g.Voters = append(g.Voters, Voter{Member: member, Standing: p.standing(placement.Shard, member)})
+		g.Voters = append(g.Voters, Voter{Member: member, State: p.state(placement.Shard, member)})
 	}
 	for _, m := range p.View.Members {
 		if !m.Votes || m.Name == "" {
 			continue
 		}
 		g.Wanted++
-		if len(voters) > 0 && g.voter(m.Id) == nil && p.standing(placement.Shard, m.Id) == Current {
-			g.Voters = append(g.Voters, Voter{Member: m.Id, Standing: Current, Moving: true})
+		if len(voters) > 0 && g.voter(m.Id) == nil && p.state(placement.Shard, m.Id) == Current {
+			g.Voters = append(g.Voters, Voter{Member: m.Id, State: Current, Moving: true})
 		}
 	}
 	return g
@@ -286,17 +286,17 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 	d := i.Descriptor
 	g := Group{ID: d.Shard, Wanted: p.View.WantedReplicas()}
 	for _, r := range d.Replicas {
-		v := Voter{Member: r.Member, Standing: p.standing(d.Shard, r.Member), Moving: r.Joining || r.Leaving}
-		if v.Standing == Current && !owned(i.Status) {
-			v.Standing = Behind // without an owner, the group's commit index is unknown
+		v := Voter{Member: r.Member, State: p.state(d.Shard, r.Member), Moving: r.Joining || r.Leaving}
+		if v.State == Current && !owned(i.Status) {
+			v.State = Behind // without an owner, the group's commit index is unknown
 		}
 		switch {
-		case r.Joining && v.Standing != Current:
+		case r.Joining && v.State != Current:
 			continue // a joining replica votes only after it has caught up
 		case r.Learner, r.NonVoting && !r.Joining:
 			continue
 		case r.Rebuild, p.View.Corrupt(d.Shard, r.Member):
-			v.Standing = Absent
+			v.State = Absent
 		}
 		g.Voters = append(g.Voters, v)
 	}
@@ -309,8 +309,8 @@ func owned(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns(
 
 var errDown = errors.New("it is down")
 
-// ask queries whether a member's replicas have reached the given raft indexes.
-func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest) (*answer, error) {
+// query queries whether a member's replicas have reached the given raft indexes.
+func (s *Safety) query(ctx context.Context, member uint64, q *kvdpb.ReachedRequest) (*memberReport, error) {
 	timeout := responseTimeout
 	if q.CheckSync {
 		timeout = syncTimeout
@@ -319,7 +319,7 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 	defer cancel()
 	if member == s.cfg.Member {
 		r, err := s.Reached(ctx, q)
-		return answerOf(q, r), err
+		return reportOf(q, r), err
 	}
 	if !s.cfg.Alive(member) {
 		return nil, errDown
@@ -329,21 +329,21 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 		return nil, err
 	}
 	r, err := kvdpb.NewSafetyClient(conn).Reached(ctx, q)
-	return answerOf(q, r), err
+	return reportOf(q, r), err
 }
 
-func answerOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
-	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: r.GetReady(), notInSync: r.GetNotInSync()}
+func reportOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *memberReport {
+	a := &memberReport{states: make(map[uint64]State, len(q.Groups)), ready: r.GetReady(), notInSync: r.GetNotInSync()}
 	a.tried, a.failed, a.hung = r.GetTried(), r.GetFailedRoutes(), time.Duration(r.GetHungMillis())*time.Millisecond
 	a.slowSyncs = r.GetSlowSyncs()
 	for _, id := range q.Groups {
-		a.standings[id] = Current
+		a.states[id] = Current
 	}
 	for _, id := range r.GetBehind() {
-		a.standings[id] = Behind
+		a.states[id] = Behind
 	}
 	for _, id := range r.GetUnsound() {
-		a.standings[id] = Absent
+		a.states[id] = Absent
 	}
 	return a
 }

@@ -29,11 +29,11 @@ func (p fakePlacement) Barrier(context.Context) error { return nil }
 type noReplicas struct{}
 
 func (noReplicas) Replica(uint64) (*shard.Replica, bool) { return nil, false }
-func (noReplicas) Harmed(uint64) bool                    { return false }
+func (noReplicas) Corrupt(uint64) bool                   { return false }
 
 // newTestSafety returns the Safety of member 1, which has no replicas. The other members hold shard
 // 7.
-func newTestSafety(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safety {
+func newTestSafety(others map[uint64]testconn.ConnFunc, status *kvdpb.ReplicaStatus) *Safety {
 	v := clusterstate.NewState().View(nil, 5)
 	v.Members = []*kvdpb.Member{{Id: 1, Name: "m1"}}
 	d := &kvdpb.Descriptor{Shard: 7}
@@ -70,7 +70,7 @@ func newTestSafety(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus)
 func TestSafetyCheckTreatsMemberAsVoterWhileItsPromotionIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		current := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
-		s := newTestSafety(map[uint64]testconn.Func{2: current, 3: nil, 4: current}, nil)
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: current, 3: nil, 4: current}, nil)
 		s.cfg.Shards = func(context.Context) ([]router.ShardInfo, uint64, error) { return nil, 1, nil }
 		voters := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 		s.cfg.Voters = func() (map[uint64]uint64, error) { return voters, nil }
@@ -91,7 +91,7 @@ func TestSafetyCheckTreatsMemberAsVoterWhileItsPromotionIsPending(t *testing.T) 
 // the result for long.
 func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		reached := func(r *kvdpb.ReachedResponse) testconn.Func {
+		reached := func(r *kvdpb.ReachedResponse) testconn.ConnFunc {
 			return func(_ context.Context, req any) (proto.Message, error) {
 				q := req.(*kvdpb.ReachedRequest)
 				require.Equal(t, []uint64{1, 7}, q.Groups)
@@ -104,17 +104,17 @@ func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
 		owner := &kvdpb.ReplicaStatus{Phase: string(shard.PhaseServing), AppliedIndex: 40}
-		s := newTestSafety(map[uint64]testconn.Func{
+		s := newTestSafety(map[uint64]testconn.ConnFunc{
 			2: reached(&kvdpb.ReachedResponse{}), 3: reached(&kvdpb.ReachedResponse{Behind: []uint64{7}}),
 			4: reached(&kvdpb.ReachedResponse{}), 5: paused, 6: nil,
 		}, owner)
 		began := time.Now()
 		p := s.Look(t.Context())
 		require.LessOrEqual(t, time.Since(began), 2*time.Second)
-		want := map[uint64]Standing{2: Current, 3: Behind, 4: Current, 5: Absent, 6: Absent}
-		got := map[uint64]Standing{}
+		want := map[uint64]State{2: Current, 3: Behind, 4: Current, 5: Absent, 6: Absent}
+		got := map[uint64]State{}
 		for _, v := range p.group(7).Voters {
-			got[v.Member] = v.Standing
+			got[v.Member] = v.State
 		}
 		require.Equal(t, want, got)
 
@@ -133,7 +133,7 @@ func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 func TestMemberIsNotSafeToStopIfItsShardHasNoOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
-		s := newTestSafety(map[uint64]testconn.Func{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})
 		c := Judge(s.Look(t.Context()).Groups, Of(2))
 		require.Len(t, c.Stalled, 1)
 		require.Empty(t, c.Lost)

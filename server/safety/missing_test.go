@@ -39,7 +39,8 @@ func TestNewestMembersAreUnreadyWhileShardOfRemovedMemberIsRebuilt(t *testing.T)
 		}
 		v.Map = clusterstate.NewMap(1, map[uint64]*kvdpb.Descriptor{7: d})
 		for _, m := range v.Members {
-			if s.cfg.Member = m.Id; s.missing(false) != nil {
+			s.cfg.Member = m.Id
+			if s.missing(false) != nil {
 				members = append(members, m.Id)
 			}
 		}

@@ -85,7 +85,7 @@ func (s *Safety) CaughtUp() error {
 // quorum remain, and if this member is the last resort.
 func (s *Safety) BecomeReady(ctx context.Context) {
 	began, told, said := time.Now(), time.Now(), false
-	delay := backoff.New(readyPollFirst, readyPollMax)
+	delay := backoff.NewBackoff(readyPollFirst, readyPollMax)
 	for {
 		last, lacks := s.ready.why.Load(), s.lacks(ctx)
 		if ctx.Err() != nil {
@@ -144,7 +144,7 @@ func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool 
 	var wg sync.WaitGroup
 	for _, m := range all {
 		wg.Go(func() {
-			if a, err := s.ask(ctx, m.Id, &kvdpb.ReachedRequest{}); err == nil {
+			if a, err := s.query(ctx, m.Id, &kvdpb.ReachedRequest{}); err == nil {
 				responded.Add(1)
 				better.CompareAndSwap(false, a.ready || m.Replica < me.Replica && a.hung == 0)
 			}
@@ -156,7 +156,7 @@ func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool 
 
 // InSync returns nil if a learner confirms that it has all the data that it needs as a voter.
 func (s *Safety) InSync(ctx context.Context, learner uint64) error {
-	a, err := s.ask(ctx, learner, &kvdpb.ReachedRequest{CheckSync: true})
+	a, err := s.query(ctx, learner, &kvdpb.ReachedRequest{CheckSync: true})
 	if err == nil && a.notInSync != "" {
 		err = errors.New(a.notInSync)
 	}

@@ -34,7 +34,7 @@ func TestMemberBecomesReadyForGoodOnlyByCatchingUp(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		s, tenants, behind := newTestSafety(map[uint64]testconn.Func{2: peer, 3: peer}, nil), &laggingTenants{}, errors.New("behind")
+		s, tenants, behind := newTestSafety(map[uint64]testconn.ConnFunc{2: peer, 3: peer}, nil), &laggingTenants{}, errors.New("behind")
 		s.cfg.Tenants = tenants
 		tenants.lacks.Store(&behind)
 		go s.BecomeReady(t.Context())
@@ -66,7 +66,7 @@ func TestOldestMemberIsTheLastResortAlsoAfterItsStart(t *testing.T) {
 		peer := func(context.Context, any) (proto.Message, error) {
 			return &kvdpb.ReachedResponse{Ready: peersReady.Load()}, nil
 		}
-		s := newTestSafety(map[uint64]testconn.Func{2: peer, 3: peer}, nil)
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: peer, 3: peer}, nil)
 		s.cfg.MissingTenants = func(_, _ bool) error {
 			if copying.Load() {
 				return errors.New("a copy is running")

@@ -97,19 +97,20 @@ func (s *Safety) Outdone(ctx context.Context, infos []router.ShardInfo) error {
 		}
 	}
 	witnesses = slices.DeleteFunc(witnesses, func(id uint64) bool { return id == s.cfg.Member })
-	asked, found := context.WithCancel(ctx)
+	queried, found := context.WithCancel(ctx)
 	defer found()
 	var better atomic.Bool
 	var wg sync.WaitGroup
 	for _, id := range witnesses[:min(len(witnesses), maxWitnesses)] {
 		wg.Go(func() {
-			if a, err := s.ask(asked, id, &kvdpb.ReachedRequest{TryShards: shards}); err == nil && a.reachesAll() {
+			if a, err := s.query(queried, id, &kvdpb.ReachedRequest{TryShards: shards}); err == nil && a.reachesAll() {
 				better.Store(true)
 				found()
 			}
 		})
 	}
-	if wg.Wait(); !better.Load() {
+	wg.Wait()
+	if !better.Load() {
 		return nil
 	}
 	// Try again, because the route may have recovered for all members in the meantime.
@@ -117,7 +118,7 @@ func (s *Safety) Outdone(ctx context.Context, infos []router.ShardInfo) error {
 }
 
 // reachesAll reports whether a member has tried its routes, and all of them have responded.
-func (a *answer) reachesAll() bool { return a != nil && a.tried && len(a.failed) == 0 }
+func (a *memberReport) reachesAll() bool { return a != nil && a.tried && len(a.failed) == 0 }
 
 func (s *Safety) routeError(failed []*kvdpb.FailedRoute, owners map[uint64]uint64) error {
 	if len(failed) == 0 {
@@ -163,10 +164,10 @@ func (p *Picture) describeRoutes(failed []*kvdpb.FailedRoute) string {
 // Faults lists the hung disks and the failed routes that the members have found. to is the cluster
 // that the suggested commands address.
 func (p *Picture) Faults(to suggest.Cluster) (all []*kvdpb.Problem) {
-	members := slices.Sorted(maps.Keys(p.answers))
-	someWorks := slices.ContainsFunc(members, func(id uint64) bool { return p.answers[id].reachesAll() })
+	members := slices.Sorted(maps.Keys(p.reports))
+	someWorks := slices.ContainsFunc(members, func(id uint64) bool { return p.reports[id].reachesAll() })
 	for _, id := range members {
-		a, name := p.answers[id], Name(p.View, id)
+		a, name := p.reports[id], Name(p.View, id)
 		fault := &kvdpb.Problem{MemberId: id}
 		switch {
 		case a.hung > 0:
@@ -189,8 +190,8 @@ func (p *Picture) Faults(to suggest.Cluster) (all []*kvdpb.Problem) {
 		default:
 			continue
 		}
-		if to != suggest.Host {
-			fault.Advice = suggest.AskHostAdministrator
+		if to != suggest.HostCluster {
+			fault.Advice = suggest.ContactHostAdministrator
 		}
 		all = append(all, fault)
 	}
@@ -201,11 +202,11 @@ func (p *Picture) Faults(to suggest.Cluster) (all []*kvdpb.Problem) {
 // returns "". A member that fails itself is no loss, and neither is one that the others cannot
 // reach. Stopping such a member is often the remedy.
 func (p *Picture) stranded(gone Members) string {
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(gone)), func(id uint64) bool { return p.answers[id].reachesAll() }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(gone)), func(id uint64) bool { return p.reports[id].reachesAll() }) {
 		return ""
 	}
-	for _, id := range slices.Sorted(maps.Keys(p.answers)) {
-		failed := slices.DeleteFunc(slices.Clone(p.answers[id].failed), func(r *kvdpb.FailedRoute) bool { return gone[p.farEnd(r)] })
+	for _, id := range slices.Sorted(maps.Keys(p.reports)) {
+		failed := slices.DeleteFunc(slices.Clone(p.reports[id].failed), func(r *kvdpb.FailedRoute) bool { return gone[p.farEnd(r)] })
 		if !gone[id] && len(failed) > 0 {
 			return Name(p.View, id) + " " + p.describeRoutes(failed)
 		}

@@ -24,12 +24,12 @@ var (
 	failsTrial  = responding(&kvdpb.ReachedResponse{Tried: true, FailedRoutes: leasesFail})
 )
 
-func responding(r *kvdpb.ReachedResponse) testconn.Func {
+func responding(r *kvdpb.ReachedResponse) testconn.ConnFunc {
 	return func(context.Context, any) (proto.Message, error) { return r, nil }
 }
 
 func TestSampleCoversLeasesAndOwnersButNotLostShards(t *testing.T) {
-	s := newTestSafety(map[uint64]testconn.Func{2: passesTrial, 3: passesTrial}, nil)
+	s := newTestSafety(map[uint64]testconn.ConnFunc{2: passesTrial, 3: passesTrial}, nil)
 	var infos []router.ShardInfo
 	for id := range uint64(1000) {
 		infos = append(infos, router.ShardInfo{Descriptor: &kvdpb.Descriptor{Shard: id}, Status: proto.CloneOf(ownedByM2)})
@@ -45,7 +45,7 @@ func TestSampleCoversLeasesAndOwnersButNotLostShards(t *testing.T) {
 
 func TestFailedRouteMakesAMemberUnreadyOnlyIfAnotherMemberIsBetter(t *testing.T) {
 	for name, c := range map[string]struct {
-		peer     testconn.Func
+		peer     testconn.ConnFunc
 		failures int
 		unready  bool
 	}{
@@ -54,7 +54,7 @@ func TestFailedRouteMakesAMemberUnreadyOnlyIfAnotherMemberIsBetter(t *testing.T)
 		"the others do not try":      {responding(&kvdpb.ReachedResponse{}), 2, false},
 		"the route has just resumed": {passesTrial, 1, false},
 	} {
-		s := newTestSafety(map[uint64]testconn.Func{2: c.peer, 3: failsTrial}, ownedByM2)
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: c.peer, 3: failsTrial}, ownedByM2)
 		s.cfg.TryRoutes = func(context.Context, []uint64) []*kvdpb.FailedRoute {
 			if c.failures--; c.failures < 0 {
 				return nil
@@ -72,7 +72,7 @@ func TestFailedRouteMakesAMemberUnreadyOnlyIfAnotherMemberIsBetter(t *testing.T)
 
 func TestFaultOfOneMemberIsNamedAndKeepsTheOthersRunning(t *testing.T) {
 	for _, c := range []struct {
-		m4           testconn.Func
+		m4           testconn.ConnFunc
 		problem, why string
 		ownerMayStop bool
 	}{
@@ -80,7 +80,7 @@ func TestFaultOfOneMemberIsNamedAndKeepsTheOthersRunning(t *testing.T) {
 		{responding(&kvdpb.ReachedResponse{HungMillis: 4000, Unsound: []uint64{1, 7}}), "the disk of m4 hangs", "m4 has a hung disk", false},
 		{responding(&kvdpb.ReachedResponse{SlowSyncs: true}), "", "m4 has a slow disk", false},
 	} {
-		s := newTestSafety(map[uint64]testconn.Func{2: passesTrial, 3: passesTrial, 4: c.m4}, ownedByM2)
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: passesTrial, 3: passesTrial, 4: c.m4}, ownedByM2)
 		stop := func(member string) *kvdpb.SafeToStopResponse {
 			r, err := s.SafeToStop(t.Context(), &kvdpb.SafeToStopRequest{Members: []string{member}})
 			require.NoError(t, err)
@@ -91,7 +91,7 @@ func TestFaultOfOneMemberIsNamedAndKeepsTheOthersRunning(t *testing.T) {
 		require.True(t, stop("m4").Safe, c.why)
 		require.Equal(t, c.ownerMayStop, stop("m2").Safe, c.why)
 		if infos, _, _ := s.cfg.Shards(t.Context()); c.problem != "" {
-			faults := s.LookAt(t.Context(), infos, Depth{Tenants: true, Routes: true}).Faults(suggest.Host)
+			faults := s.LookAt(t.Context(), infos, Depth{Tenants: true, Routes: true}).Faults(suggest.HostCluster)
 			require.Len(t, faults, 1)
 			require.Contains(t, faults[0].What, c.problem)
 		}
@@ -101,7 +101,7 @@ func TestFaultOfOneMemberIsNamedAndKeepsTheOthersRunning(t *testing.T) {
 func TestMemberWithHungDiskIsNeverReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unready := responding(&kvdpb.ReachedResponse{})
-		s := newTestSafety(map[uint64]testconn.Func{2: unready, 3: unready}, nil)
+		s := newTestSafety(map[uint64]testconn.ConnFunc{2: unready, 3: unready}, nil)
 		s.BecomeReady(t.Context())
 		s.cfg.Hung = func() time.Duration { return time.Minute }
 		go s.WatchLastResort(t.Context())

@@ -118,7 +118,7 @@ func describeMembers(v *clusterstate.View) string {
 			texts = append(texts, fmt.Sprintf("and %d more", len(v.Members)-most))
 			break
 		}
-		texts = append(texts, fmt.Sprintf("%s (%x)", cmp.Or(printable.Line(m.Name), "unstarted member"), m.Id))
+		texts = append(texts, fmt.Sprintf("%s (%x)", cmp.Or(printable.OneLine(m.Name), "unstarted member"), m.Id))
 	}
 	return strings.Join(texts, ", ")
 }
@@ -141,11 +141,11 @@ func (p *Picture) group(id uint64) *Group {
 // mayRecover reports whether group g may become able to do without the members in gone, with no
 // action by an operator. That is the case if another replica is being added, may come back, or is
 // catching up.
-func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
+func (p *Picture) mayRecover(g *Group, gone Members, least State) bool {
 	staying := 0
 	for _, v := range g.Voters {
 		if !gone[v.Member] {
-			if v.Standing < least {
+			if v.State < least {
 				return true
 			}
 			staying++
@@ -207,27 +207,27 @@ func counted(kind string, names []string) []string {
 }
 
 // because explains why a group would lose quorum without the members in gone.
-func (p *Picture) because(g *Group, gone Members, least Standing) string {
+func (p *Picture) because(g *Group, gone Members, least State) string {
 	var down, silent, hung, slow, full, unsound, behind, relayed, links, good []string
 	for _, v := range g.Voters {
 		name := Name(p.View, v.Member)
 		switch {
 		case gone[v.Member]:
-		case v.standingWithout(gone) >= least:
+		case v.stateWithout(gone) >= least:
 			good = append(good, name)
-		case p.answers[v.Member] != nil && p.answers[v.Member].hung > 0:
+		case p.reports[v.Member] != nil && p.reports[v.Member].hung > 0:
 			hung = append(hung, name)
 		case p.fitness[v.Member].GetPausedForSpace() != "":
 			full = append(full, name)
-		case p.answers[v.Member] != nil && p.answers[v.Member].slowSyncs:
+		case p.reports[v.Member] != nil && p.reports[v.Member].slowSyncs:
 			slow = append(slow, name)
 		case v.relayed && v.cutFrom != 0:
 			links = append(links, name+" has no direct link to "+Name(p.View, v.cutFrom))
 		case v.relayed:
 			relayed = append(relayed, name)
-		case v.Standing == Behind:
+		case v.State == Behind:
 			behind = append(behind, name)
-		case p.answers[v.Member] != nil:
+		case p.reports[v.Member] != nil:
 			unsound = append(unsound, name)
 		case p.connected[v.Member]:
 			silent = append(silent, name)
@@ -299,7 +299,7 @@ func (s *Safety) Removal(ctx context.Context, member uint64) (*placement.Refusal
 // WayOut returns advice for an operator who tries to remove a member that is still needed.
 func (p *Picture) WayOut(member uint64) string {
 	wait := "kvctl member safe-to-stop --for-good --wait " + Argument(p.View, member)
-	if p.answers[member] == nil {
+	if p.reports[member] == nil {
 		return "restart it with its data directory, then wait until other members have a copy of its data: " + wait
 	}
 	return "wait until other members have a copy of its data: " + wait

@@ -78,7 +78,7 @@ func (s *Safety) stopCost(ctx context.Context, counts func(*Picture, *Group) boo
 		return ""
 	}
 	p, gone := s.LookAt(ctx, infos, Depth{Tenants: true}), Of(s.cfg.Member)
-	stalled := slices.DeleteFunc(Judge(p.Groups, gone).Stalled, func(g *Group) bool { return !g.spares() || !counts(p, g) })
+	stalled := slices.DeleteFunc(Judge(p.Groups, gone).Stalled, func(g *Group) bool { return !g.toleratesFailure() || !counts(p, g) })
 	if len(stalled) == 0 {
 		return ""
 	}
@@ -110,7 +110,7 @@ func (p *Picture) Shortage() *Shortage {
 			s.Shards = append(s.Shards, g.ID)
 		}
 		for _, v := range g.Voters {
-			if v.Standing > Absent && !g.holds(Current, Of(v.Member)) {
+			if v.State > Absent && !g.holds(Current, Of(v.Member)) {
 				stay[v.Member] = true
 			}
 		}

@@ -128,12 +128,12 @@ func (b *Ballast) Close() {
 	b.wg.Wait()
 }
 
-// RoomWith returns the size and the free space of each ballast's disk. Unlike [Room], it counts the
+// MeasureWithBallast returns the size and the free space of each ballast's disk. Unlike [Measure], it counts the
 // ballast file as free space.
-func RoomWith(ballasts []*Ballast) ([]Disk, error) {
+func MeasureWithBallast(ballasts []*Ballast) ([]Disk, error) {
 	var disks []Disk
 	for _, b := range ballasts {
-		d, err := Room(b.dir)
+		d, err := Measure(b.dir)
 		if err != nil {
 			return nil, err
 		}
@@ -164,7 +164,7 @@ func (b *Ballast) Free() int64 {
 }
 
 func (b *Ballast) disk() (Disk, bool) {
-	disks, err := Room(b.dir)
+	disks, err := Measure(b.dir)
 	if err != nil || len(disks) != 1 {
 		return Disk{}, false
 	}
@@ -393,7 +393,7 @@ func (b *Ballast) take() {
 // ballast reserves.
 func MemtableShare(dir string, bytes int64) int64 {
 	const share, least = 2 * ballastShare, 1 << 20
-	disks, err := Room(dir)
+	disks, err := Measure(dir)
 	if err != nil || len(disks) != 1 {
 		return bytes
 	}

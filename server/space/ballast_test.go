@@ -39,7 +39,7 @@ func fill(t *testing.T, dir string) string {
 		_, err = f.Write(buf)
 	}
 	require.ErrorIs(t, err, unix.ENOSPC)
-	disks, err := Room(dir)
+	disks, err := Measure(dir)
 	require.NoError(t, err)
 	require.Less(t, disks[0].Free, int64(len(buf)))
 	return name
@@ -56,10 +56,10 @@ func TestBallastIsReleasedAndReallocated(t *testing.T) {
 	b.Start()
 	defer b.Close()
 	require.Eventually(t, held(b, 2<<20), waitLimit, time.Millisecond)
-	disks, err := Room(dir)
+	disks, err := Measure(dir)
 	require.NoError(t, err)
 	require.EqualValues(t, 62<<20, disks[0].Free, "it is really taken")
-	disks, err = RoomWith([]*Ballast{b})
+	disks, err = MeasureWithBallast([]*Ballast{b})
 	require.NoError(t, err)
 	require.Equal(t, []Disk{{Total: 64 << 20, Free: 64 << 20}}, disks, "and counts as free")
 
@@ -191,7 +191,7 @@ func TestExceededFileSystemQuotaCountsAsFullDisk(t *testing.T) {
 		return b
 	}
 	free := func(b *Ballast) int64 {
-		disks, err := RoomWith([]*Ballast{b})
+		disks, err := MeasureWithBallast([]*Ballast{b})
 		require.NoError(t, err)
 		return disks[0].Free
 	}

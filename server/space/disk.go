@@ -12,11 +12,11 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/fssize"
 )
 
-// Room returns the size and free space of the disks that hold the directories.
-func Room(dirs ...string) ([]Disk, error) {
+// Measure returns the size and free space of the disks that hold the directories.
+func Measure(dirs ...string) ([]Disk, error) {
 	var disks []Disk
 	for _, dir := range dirs {
-		size, err := fssize.Of(dir)
+		size, err := fssize.DiskSizeOf(dir)
 		if err != nil {
 			return nil, fmt.Errorf("check the free disk space of %q: %w", dir, err)
 		}

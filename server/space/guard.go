@@ -32,8 +32,8 @@ const (
 
 // Alarms are the alarms of the cluster as this member sees them.
 type Alarms interface {
-	// StandingAlarms returns the active alarms. It is cheap and does not block.
-	StandingAlarms() []*kvdpb.Alarm
+	// ActiveAlarms returns the active alarms. It is cheap and does not block.
+	ActiveAlarms() []*kvdpb.Alarm
 	RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error
 	ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error
 }
@@ -138,7 +138,7 @@ func (g *Guard) Close() {
 
 // Grow admits a write of approximately the given size, or fails with etcd's ErrNoSpace.
 func (g *Guard) Grow(ctx context.Context, bytes int) error {
-	if g.diskStopsWrites() || g.standing(kvdpb.Alarm_NO_SPACE) {
+	if g.diskStopsWrites() || g.alarmActive(kvdpb.Alarm_NO_SPACE) {
 		return rpctypes.ErrGRPCNoSpace
 	}
 	if g.quota.Load() <= 0 || g.headroom.Add(int64(-bytes)) >= 0 {
@@ -154,14 +154,14 @@ func (g *Guard) diskStopsWrites() bool {
 // Change returns etcd's ErrCorrupt while a CORRUPT alarm is active. Call it before a request that
 // changes data or history.
 func (g *Guard) Change() error {
-	if g.standing(kvdpb.Alarm_CORRUPT) {
+	if g.alarmActive(kvdpb.Alarm_CORRUPT) {
 		return rpctypes.ErrGRPCCorrupt
 	}
 	return nil
 }
 
-func (g *Guard) standing(t kvdpb.Alarm_Type) bool {
-	return slices.ContainsFunc(g.cfg.Alarms.StandingAlarms(), func(a *kvdpb.Alarm) bool { return a.Type == t })
+func (g *Guard) alarmActive(t kvdpb.Alarm_Type) bool {
+	return slices.ContainsFunc(g.cfg.Alarms.ActiveAlarms(), func(a *kvdpb.Alarm) bool { return a.Type == t })
 }
 
 // Quota returns the store's size limit in bytes: the configured quota, or else what fits on the
@@ -183,7 +183,7 @@ func (g *Guard) Cleared() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cfg.Reclaim()
-	g.mu.wasActive = g.standing(kvdpb.Alarm_NO_SPACE)
+	g.mu.wasActive = g.alarmActive(kvdpb.Alarm_NO_SPACE)
 	g.mu.cleared, g.mu.disarmed = time.Time{}, time.Now()
 	g.headroom.Store(g.quota.Load() - g.cfg.Size())
 }
@@ -207,7 +207,7 @@ func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 // it starts a grace period (clearGrace) in which this member raises no new quota alarm. It restarts
 // the grace period while the store is above its quota but still shrinking.
 func (g *Guard) observeAlarmLocked() (stands bool) {
-	stands = g.standing(kvdpb.Alarm_NO_SPACE)
+	stands = g.alarmActive(kvdpb.Alarm_NO_SPACE)
 	if gone := g.mu.wasActive && !stands; gone || time.Since(g.mu.cleared) < clearGrace {
 		if size := g.cfg.Size(); gone || size < g.mu.smallest && size > g.quota.Load() {
 			g.mu.cleared, g.mu.smallest = time.Now(), size
@@ -264,8 +264,8 @@ func (g *Guard) checkDisks() {
 			reserve += reserve / 4
 		}
 		short = short || d.Free < reserve
-		if room := max(d.Free-reserve, 0); capacity < 0 || room < capacity {
-			capacity = room
+		if disk := max(d.Free-reserve, 0); capacity < 0 || disk < capacity {
+			capacity = disk
 		}
 	}
 	g.capacity.Store(max(capacity, 0) + g.cfg.Size())
@@ -278,7 +278,7 @@ func (g *Guard) checkDisks() {
 		}
 	}
 	stands := false
-	for _, a := range g.cfg.Alarms.StandingAlarms() {
+	for _, a := range g.cfg.Alarms.ActiveAlarms() {
 		switch {
 		case a.Type != kvdpb.Alarm_NO_SPACE || a.Cause != kvdpb.Alarm_DISK:
 		case a.Member == g.cfg.Member:
@@ -337,8 +337,8 @@ type Reserved struct {
 	Reserve int64
 }
 
-// Rooms returns the member's disks with their reserves.
-func (g *Guard) Rooms() ([]Reserved, error) {
+// Disks returns the member's disks with their reserves.
+func (g *Guard) Disks() ([]Reserved, error) {
 	if g.cfg.Disks == nil {
 		return nil, nil
 	}

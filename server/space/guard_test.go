@@ -26,7 +26,7 @@ type world struct {
 	fails         error
 }
 
-func (w *world) StandingAlarms() []*kvdpb.Alarm {
+func (w *world) ActiveAlarms() []*kvdpb.Alarm {
 	w.Lock()
 	defer w.Unlock()
 	return slices.Clone(w.alarms)
@@ -57,7 +57,7 @@ func (w *world) set(f func()) {
 }
 
 func (w *world) causes() (causes []kvdpb.Alarm_Cause) {
-	for _, a := range w.StandingAlarms() {
+	for _, a := range w.ActiveAlarms() {
 		causes = append(causes, a.Cause)
 	}
 	return causes
@@ -239,11 +239,11 @@ func TestDiskReserveDefaultsToFivePercentUpTo1GiB(t *testing.T) {
 	require.EqualValues(t, maxReserve, New(Config{}).reserve(Disk{Total: 1 << 40}))
 	require.EqualValues(t, 7, New(Config{Reserve: 7}).reserve(Disk{Total: 1000}))
 	require.EqualValues(t, 0, New(Config{Reserve: -1}).reserve(Disk{Total: 1000}))
-	disks, err := Room(t.TempDir())
+	disks, err := Measure(t.TempDir())
 	require.NoError(t, err)
 	require.Len(t, disks, 1)
 	require.Greater(t, disks[0].Total, disks[0].Free)
-	_, err = Room("/does/not/exist")
+	_, err = Measure("/does/not/exist")
 	require.Error(t, err)
 }
 
@@ -266,5 +266,5 @@ func TestDiskAlarmOfARemovedMemberIsCleared(t *testing.T) {
 	g := w.guard(0, 0)
 	g.cfg.Removed = func(member uint64) bool { return member == 9 }
 	g.check()
-	require.Equal(t, []*kvdpb.Alarm{present, quota}, w.StandingAlarms(), "as in etcd, a quota alarm stays until it is disarmed")
+	require.Equal(t, []*kvdpb.Alarm{present, quota}, w.ActiveAlarms(), "as in etcd, a quota alarm stays until it is disarmed")
 }

@@ -125,13 +125,13 @@ func TestKeysReadButNotReturnedCountTowardReadLimit(t *testing.T) {
 		{Compare: []*pb.Compare{{Key: from, RangeEnd: to, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}}},
 	} {
 		share := memlimit.New(64 << 20).Share()
-		counter := &skipCounter{Taker: share.Answer(), max: 1 << 30}
+		counter := &skipCounter{Taker: share.NewReservation(), max: 1 << 30}
 		_, err := Txn(memlimit.With(t.Context(), counter), h, txn, Bounds{})
 		require.NoError(t, err)
 		require.Greater(t, counter.skipped, int64(300<<10))
 		require.Zero(t, share.Stats().Bytes, "skipped keys hold no memory")
 
-		_, err = Txn(memlimit.With(t.Context(), &skipCounter{Taker: share.Answer(), max: 100 << 10}), h, txn, Bounds{})
+		_, err = Txn(memlimit.With(t.Context(), &skipCounter{Taker: share.NewReservation(), max: 100 << 10}), h, txn, Bounds{})
 		require.ErrorIs(t, err, errOverBudget)
 	}
 }

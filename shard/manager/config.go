@@ -76,19 +76,19 @@ type Config struct {
 	// Leaves reports whether another member has announced that it is stopping, so that no shard is
 	// handed to it.
 	Leaves func(member uint64) bool
-	// Strained reports whether raft is so overloaded that an ownership transfer would fail and
+	// Overloaded reports whether raft is so overloaded that an ownership transfer would fail and
 	// leave the shard without an owner. While it is, transfers that are not urgent are postponed.
-	Strained func() bool
+	Overloaded func() bool
 	// Fitness reports which members are able to own shards.
 	Fitness Fitness
-	// Ask requests the status of a member's replica of a shard.
-	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// Fencing is called when a local replica is found to be corrupt, and again when that replica
-	// has been replaced or removed. The result of [Manager.Fenced] may then have changed. Fencing
+	// QueryReplica requests the status of a member's replica of a shard.
+	QueryReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
+	// QuarantineChanged is called when a local replica is found to be corrupt, and again when that replica
+	// has been replaced or removed. The result of [Manager.Quarantined] may then have changed. QuarantineChanged
 	// must not block.
-	Fencing func(shard uint64)
-	// Room returns an error if one of the members lacks the capacity for another shard.
-	Room func(ctx context.Context, members []uint64) error
+	QuarantineChanged func(shard uint64)
+	// CheckCapacity returns an error if one of the members lacks the capacity for another shard.
+	CheckCapacity func(ctx context.Context, members []uint64) error
 	// Seeds limits how many initial stores for the child shards of splits are created concurrently.
 	Seeds int
 	// Changed is called when a shard with a local replica changes or loses its owner. It must not

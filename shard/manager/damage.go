@@ -36,7 +36,7 @@ type repairer struct {
 	events    *eventlog.Log
 	disk      *disk
 	peers     peers
-	// alive, stopping and fencing are Config.Alive, Config.Leaves and Config.Fencing.
+	// alive, stopping and fencing are Config.Alive, Config.Leaves and Config.QuarantineChanged.
 	alive, stopping func(member uint64) bool
 	fencing         func(shard uint64)
 	// stepDownAfter is the constant of that name, adapted to the election timeout.
@@ -56,7 +56,7 @@ type repairer struct {
 // damage is the state of a corrupt replica.
 type damage struct {
 	err error
-	// seen is set once this corruption was reported through the callback Config.Fencing. Only the
+	// seen is set once this corruption was reported through the callback Config.QuarantineChanged. Only the
 	// manager's main goroutine uses it.
 	seen bool
 	// again is the earliest time for the next attempt to replace the replica, on the monotonic
@@ -83,29 +83,29 @@ const (
 	maxRepairDelay = 10 * time.Minute
 )
 
-// Harm reports that the store in a directory below Config.Dir is corrupt. It does not block, and
+// ReportCorruption reports that the store in a directory below Config.Dir is corrupt. It does not block, and
 // may be called with any lock held.
-func (m *Manager) Harm(dir string, err error) {
+func (m *Manager) ReportCorruption(dir string, err error) {
 	if p, ok := replicaOf(filepath.Base(dir)); ok && m.disk.store(p.shard, p.replica) == dir {
-		m.repairs.harm(p, err)
+		m.repairs.reportCorruption(p, err)
 	}
 }
 
-// Harmed reports whether this member's replica of a shard is known to be damaged.
-func (m *Manager) Harmed(id uint64) bool {
-	return m.repairs.harmed(id)
+// Corrupt reports whether this member's replica of a shard is known to be damaged.
+func (m *Manager) Corrupt(id uint64) bool {
+	return m.repairs.isCorrupt(id)
 }
 
-// Damaged counts the damaged replicas that wait to be replaced.
-func (m *Manager) Damaged() int {
+// CorruptCount counts the damaged replicas that wait to be replaced.
+func (m *Manager) CorruptCount() int {
 	return m.repairs.count()
 }
 
-// Fenced reports whether this member's replica of a shard is corrupt and should not serve reads,
+// Quarantined reports whether this member's replica of a shard is corrupt and should not serve reads,
 // because enough other replicas are available to serve in its place.
-func (m *Manager) Fenced(id uint64) bool { return m.Harmed(id) && m.repairs.spared(id) }
+func (m *Manager) Quarantined(id uint64) bool { return m.Corrupt(id) && m.repairs.replaceable(id) }
 
-func (rp *repairer) harm(p replicaID, err error) {
+func (rp *repairer) reportCorruption(p replicaID, err error) {
 	if _, known := rp.damaged.LoadOrStore(p, &damage{err: err}); known {
 		return
 	}
@@ -113,7 +113,7 @@ func (rp *repairer) harm(p replicaID, err error) {
 	rp.runner.wakeMain()
 }
 
-func (rp *repairer) harmed(id uint64) bool {
+func (rp *repairer) isCorrupt(id uint64) bool {
 	if !rp.anyDamage.Load() {
 		return false
 	}
@@ -133,9 +133,9 @@ func (rp *repairer) count() int {
 	return n
 }
 
-// spared reports whether the shard can do without this member's replica: more than half of its
+// replaceable reports whether the shard can do without this member's replica: more than half of its
 // other voters are alive and have not diverged.
-func (rp *repairer) spared(id uint64) bool {
+func (rp *repairer) replaceable(id uint64) bool {
 	d := rp.placement.described(id)
 	return replication.HasQuorumWithout(d.GetReplicas(), d.ReplicaOn(rp.member).GetReplica(), func(r *kvdpb.Replica) bool {
 		return rp.alive(r.Member) && !rp.placement.Corrupt(id, r.Member)
@@ -151,7 +151,7 @@ func (rp *repairer) advance(now time.Time) {
 		p, d := key.(replicaID), value.(*damage)
 		desc := rp.placement.described(p.shard)
 		r := desc.ReplicaByID(p.replica)
-		if r == nil && (desc != nil || !rp.harmed(p.shard)) {
+		if r == nil && (desc != nil || !rp.isCorrupt(p.shard)) {
 			// The corrupt replica was replaced or removed, or has stopped after a merge.
 			rp.damaged.Delete(p)
 			rp.fencing(p.shard)
@@ -162,13 +162,13 @@ func (rp *repairer) advance(now time.Time) {
 			rp.fencing(p.shard)
 		}
 		leader := rp.overdueLeader(p, d, now)
-		if r != nil && (!leaves(r) || leader != nil) && monotime.Of(now) >= d.again.Load() {
+		if r != nil && (!leaves(r) || leader != nil) && monotime.MonoOf(now) >= d.again.Load() {
 			rp.runner.background(p.shard, func(ctx context.Context) {
 				if leader != nil {
 					rp.stepDown(ctx, leader, d)
 				}
 				rp.replace(ctx, p, d)
-				d.again.Store(monotime.After(repairPause))
+				d.again.Store(monotime.MonoAfter(repairPause))
 			})
 		}
 		return true
@@ -186,7 +186,7 @@ func (rp *repairer) replace(ctx context.Context, p replicaID, d *damage) {
 	if r == nil || leaves(r) {
 		return
 	}
-	if !rp.spared(p.shard) {
+	if !rp.replaceable(p.shard) {
 		rp.say(p, d, "a replica on this member is damaged, and no majority of other replicas is available to replace it: "+
 			"restart their members, or restore a snapshot if there are none", nil)
 		return
@@ -267,7 +267,7 @@ func (rp *repairer) waitsFor(id uint64, now time.Time) time.Duration {
 	if r.n == 0 {
 		return 0
 	}
-	return r.last.Add(backoff.Delay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
+	return r.last.Add(backoff.BackoffDelay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
 }
 
 // forget drops the state of shards that no longer exist.
@@ -298,7 +298,7 @@ func (rp *repairer) overdueLeader(p replicaID, d *damage, now time.Time) *shard.
 	if d.leadsSince.IsZero() {
 		d.leadsSince = now
 	}
-	if l.Broken() == nil && now.Sub(d.leadsSince) < rp.stepDownAfter {
+	if l.Failed() == nil && now.Sub(d.leadsSince) < rp.stepDownAfter {
 		return nil
 	}
 	return l.Replica
@@ -319,8 +319,8 @@ func (rp *repairer) stepDown(ctx context.Context, leader *shard.Replica, d *dama
 	to := voters[d.tries%len(voters)]
 	// An attempt stalls the shard. A leader that still applies its log therefore yields only to an
 	// intact replica that has caught up.
-	if leader.Broken() == nil && (rp.placement.Corrupt(id, to.Member) ||
-		rp.peers.reportsDamage(ctx, id, to.Member) || rp.peers.ask(ctx, leader, to) != caughtUp) {
+	if leader.Failed() == nil && (rp.placement.Corrupt(id, to.Member) ||
+		rp.peers.reportsDamage(ctx, id, to.Member) || rp.peers.query(ctx, leader, to) != caughtUp) {
 		return
 	}
 	if err := leader.StepDown(ctx, to.Replica); err != nil {

@@ -29,9 +29,9 @@ func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 	m, p := damagedManager(t, nil, descriptor(2, 0, live), descriptor(3, 2, live, 10, 30), descriptor(4, 2, live, 10, 20, 30), joining, gone, under)
 	broke := errors.New("broke")
 	for id := range uint64(6) {
-		m.Harm(m.disk.store(id+2, 2), broke)
+		m.ReportCorruption(m.disk.store(id+2, 2), broke)
 	}
-	m.Harm("elsewhere/2-2", broke)
+	m.ReportCorruption("elsewhere/2-2", broke)
 	m.repairs.advance(time.Now())
 	m.runner.wg.Wait()
 	close(p.commands)
@@ -54,9 +54,9 @@ func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 
 func TestCorruptReplicaOfAMergedShardIsForgotten(t *testing.T) {
 	m, _ := damagedManager(t, nil, descriptor(2, 0, live))
-	m.repairs.harm(replicaID{3, 2}, errors.New("broke"))
+	m.repairs.reportCorruption(replicaID{3, 2}, errors.New("broke"))
 	m.repairs.advance(time.Now())
-	require.Zero(t, m.Damaged())
+	require.Zero(t, m.CorruptCount())
 	require.NoError(t, m.Close(t.Context()))
 }
 
@@ -64,16 +64,16 @@ func TestCorruptReplicaOfAMergedShardIsForgotten(t *testing.T) {
 func TestCorruptReplicaIsNotReplacedWithoutQuorumOrDuringBackoff(t *testing.T) {
 	up := map[uint64]bool{10: true}
 	m, p := damagedManager(t, func(id uint64) bool { return up[id] }, descriptor(2, 0, live))
-	m.repairs.harm(replicaID{2, 2}, errors.New("broke"))
+	m.repairs.reportCorruption(replicaID{2, 2}, errors.New("broke"))
 	try := func() {
 		m.repairs.advance(time.Now().Add(time.Hour))
 		m.runner.wg.Wait()
 	}
-	require.False(t, m.repairs.spared(2))
+	require.False(t, m.repairs.replaceable(2))
 	try()
 	require.Empty(t, p.commands)
 	up[30] = true
-	require.True(t, m.repairs.spared(2))
+	require.True(t, m.repairs.replaceable(2))
 	try()
 	require.Len(t, p.commands, 1)
 	try()

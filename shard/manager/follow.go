@@ -74,7 +74,7 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 // is true if the ownership transfer should start without the usual delay.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
-		return !m.placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
+		return !m.placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Corrupt(d.GetShard()))
 	}
 	if p := d.GetPreferredOwner(); p != 0 && (p == m.cfg.Member || m.cfg.Alive(p)) && sound(p) {
 		return p, true
@@ -107,7 +107,7 @@ const firstSequencerTimeout = 300 * time.Millisecond
 func (m *Manager) firstCandidate(ctx context.Context, d *kvdpb.Descriptor) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(firstSequencerTimeout))
 	defer cancel()
-	for delay := backoff.New(time.Millisecond, firstSequencerTimeout/16); len(d.Initial) > 1 && m.placement.Sequencer() == 0; {
+	for delay := backoff.NewBackoff(time.Millisecond, firstSequencerTimeout/16); len(d.Initial) > 1 && m.placement.Sequencer() == 0; {
 		if !delay.Wait(ctx) {
 			break
 		}
@@ -143,7 +143,7 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 	if r.failed.to == to.Replica && now.Before(r.failed.again) {
 		return nil, false
 	}
-	if r.awayFrom.IsZero() || (!asked && m.cfg.Strained()) {
+	if r.awayFrom.IsZero() || (!asked && m.cfg.Overloaded()) {
 		r.awayFrom = now
 	}
 	return to, now.Sub(r.awayFrom) >= wait
@@ -190,7 +190,7 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 			}
 			f := &r.failed
 			if f.to != to.Replica {
-				*f = failedHandOver{to: to.Replica, delay: backoff.New(handOverFirst, maxHandOverDelay)}
+				*f = failedHandOver{to: to.Replica, delay: backoff.NewBackoff(handOverFirst, maxHandOverDelay)}
 			}
 			f.again = time.Now().Add(f.delay.Next())
 		})
@@ -218,7 +218,7 @@ func (m *Manager) recordHandOver(id, to uint64, err error) {
 // giveTo transfers a shard's ownership to another replica. It fails if that replica lags or its
 // member is stopping.
 func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replica) error {
-	if m.peers.ask(ctx, r, to) != caughtUp {
+	if m.peers.query(ctx, r, to) != caughtUp {
 		return fmt.Errorf("replica %d on member %016x has not caught up", to.Replica, to.Member)
 	}
 	if m.cfg.Leaves(to.Member) {
@@ -262,7 +262,7 @@ func (m *Manager) CollectedRevision() int64 {
 	lowest := int64(math.MaxInt64)
 	m.Each(func(r *shard.Replica) bool {
 		store := r.Store()
-		if store == nil || r.Broken() != nil || store.Damage() != nil {
+		if store == nil || r.Failed() != nil || store.Damage() != nil {
 			return true // a corrupt replica collects no garbage and will be replaced
 		}
 		lowest = min(lowest, store.CollectedRevision())
@@ -272,9 +272,9 @@ func (m *Manager) CollectedRevision() int64 {
 }
 
 const (
-	// drainAskTimeout is how long Drain waits for a replica to catch up before it tries another
+	// drainQueryTimeout is how long Drain waits for a replica to catch up before it tries another
 	// one.
-	drainAskTimeout = 300 * time.Millisecond
+	drainQueryTimeout = 300 * time.Millisecond
 	// drainInterval is how often Drain checks for newly acquired shards.
 	drainInterval = 10 * time.Millisecond
 )
@@ -308,7 +308,7 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 	owned := map[uint64]*shard.Replica{}
 	for id, l := range m.replicas.all() {
 		phase := l.Phase()
-		if given[id] || phase == shard.PhaseFollowing || phase == shard.PhaseUnfed || phase == shard.PhaseBroken {
+		if given[id] || phase == shard.PhaseFollowing || phase == shard.PhaseUnfed || phase == shard.PhaseFailed {
 			continue
 		}
 		if !l.Serving() {
@@ -364,7 +364,7 @@ func (m *Manager) bestSuccessor(ctx context.Context, owner *shard.Replica, d *kv
 	case 1:
 		return all[0]
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(drainAskTimeout))
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(drainQueryTimeout))
 	defer cancel()
 	index, _ := owner.Applied()
 	applied := make([]uint64, len(all))

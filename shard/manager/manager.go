@@ -80,18 +80,18 @@ func New(cfg Config) (*Manager, error) {
 func assemble(cfg Config, d *disk) *Manager {
 	m := &Manager{
 		cfg: cfg, log: cfg.Logger, disk: d, starting: make(chan struct{}, maxConcurrentStarts),
-		runner: newRunner(), placement: placementView{cfg.Placement, cfg.Member}, peers: peers{cfg.Ask, cfg.scaled(askTimeout)},
+		runner: newRunner(), placement: placementView{cfg.Placement, cfg.Member}, peers: peers{cfg.QueryReplica, cfg.scaled(queryTimeout)},
 	}
 	m.mu.dropped = map[replicaID]bool{}
 	m.replicas.byShard.Store(&map[uint64]*local{})
 	m.splits = splitter{
 		member: cfg.Member, placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log,
-		disk: d, engine: cfg.Engine, room: cfg.Room, bind: cfg.Bind, seeding: make(chan struct{}, cfg.Seeds),
+		disk: d, engine: cfg.Engine, checkCapacity: cfg.CheckCapacity, bind: cfg.Bind, seeding: make(chan struct{}, cfg.Seeds),
 	}
 	m.merges = merger{placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log, frozenTimeout: cfg.scaled(frozenTimeout)}
 	m.repairs = repairer{
 		member: cfg.Member, placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log, events: cfg.Events,
-		disk: d, peers: m.peers, alive: cfg.Alive, stopping: cfg.Leaves, fencing: cfg.Fencing, stepDownAfter: cfg.scaled(stepDownAfter),
+		disk: d, peers: m.peers, alive: cfg.Alive, stopping: cfg.Leaves, fencing: cfg.QuarantineChanged, stepDownAfter: cfg.scaled(stepDownAfter),
 	}
 	return m
 }
@@ -132,7 +132,7 @@ func (m *Manager) OnLeader(e multiraft.LeaderEvent) {
 	m.mu.Unlock()
 	if l != nil && l.replica == e.Replica {
 		l.LeaderChanged(e)
-		if l.Broken() != nil {
+		if l.Failed() != nil {
 			m.Wake()
 		}
 	}

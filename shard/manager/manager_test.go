@@ -105,7 +105,7 @@ func TestManagerDoesNotStartShardRemovedByMerge(t *testing.T) {
 		require.NoError(t, m.perform(t.Context(), a), a.kind)
 		_, running := m.Replica(a.shard)
 		require.False(t, running, a.kind)
-		require.False(t, m.Fenced(a.shard), a.kind)
+		require.False(t, m.Quarantined(a.shard), a.kind)
 	}
 	require.NoError(t, m.Close(t.Context()))
 }
@@ -156,16 +156,16 @@ func TestRetirementEndsWithoutQuorumOnceTheReplicaIsListed(t *testing.T) {
 func withDefaults(cfg Config) Config {
 	cfg.Logger, cfg.Seeds = zap.NewNop(), 64
 	cfg.Impairment = func() string { return "" }
-	cfg.Fencing, cfg.Changed = func(uint64) {}, func(uint64) {}
-	cfg.Room = func(context.Context, []uint64) error { return nil }
+	cfg.QuarantineChanged, cfg.Changed = func(uint64) {}, func(uint64) {}
+	cfg.CheckCapacity = func(context.Context, []uint64) error { return nil }
 	if cfg.Alive == nil {
 		cfg.Alive = func(uint64) bool { return true }
 	}
 	if cfg.Leaves == nil {
 		cfg.Leaves = func(uint64) bool { return false }
 	}
-	if cfg.Strained == nil {
-		cfg.Strained = func() bool { return false }
+	if cfg.Overloaded == nil {
+		cfg.Overloaded = func() bool { return false }
 	}
 	if cfg.Fitness == nil {
 		cfg.Fitness = alwaysFit{}

@@ -133,7 +133,7 @@ func (d *disk) marked(shard, replica uint64, what string) (bool, error) {
 }
 
 func (d *disk) setMark(shard, replica uint64, what string) error {
-	if err := durable.WriteFile(d.mark(shard, replica, what), nil); err != nil {
+	if err := durable.WriteAtomically(d.mark(shard, replica, what), nil); err != nil {
 		return fmt.Errorf("mark replica %d of shard %d as %s: %w", replica, shard, what, err)
 	}
 	return nil

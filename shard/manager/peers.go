@@ -10,23 +10,23 @@ import (
 )
 
 const (
-	// askTimeout is how long a replica may take to reach the owner's applied index. After that, the
+	// queryTimeout is how long a replica may take to reach the owner's applied index. After that, the
 	// owner asks again with a newer index.
-	askTimeout    = 2 * time.Second
-	askRetryFirst = time.Millisecond
-	askRetryMax   = 20 * time.Millisecond
+	queryTimeout    = 2 * time.Second
+	queryRetryFirst = time.Millisecond
+	queryRetryMax   = 20 * time.Millisecond
 )
 
 // peers queries the replicas on other members.
 type peers struct {
-	// status is Config.Ask.
+	// status is Config.QueryReplica.
 	status func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// timeout is askTimeout, adapted to the election timeout.
+	// timeout is queryTimeout, adapted to the election timeout.
 	timeout time.Duration
 }
 
-// ask reports whether another replica has caught up with the owner's current applied index.
-func (p peers) ask(ctx context.Context, owner *shard.Replica, r *kvdpb.Replica) progress {
+// query reports whether another replica has caught up with the owner's current applied index.
+func (p peers) query(ctx context.Context, owner *shard.Replica, r *kvdpb.Replica) progress {
 	applied, _ := owner.Applied()
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
@@ -35,7 +35,7 @@ func (p peers) ask(ctx context.Context, owner *shard.Replica, r *kvdpb.Replica) 
 
 // reaches waits until a replica has applied a raft index.
 func (p peers) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) progress {
-	delay := backoff.New(askRetryFirst, askRetryMax)
+	delay := backoff.NewBackoff(queryRetryFirst, queryRetryMax)
 	for {
 		status, err := p.status(ctx, r.Member, id)
 		switch {
@@ -56,7 +56,7 @@ func (p peers) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index u
 
 // applies waits until a replica reaches an index or ctx ends, and returns its applied index.
 func (p peers) applies(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) (applied uint64) {
-	delay := backoff.New(askRetryFirst, askRetryMax)
+	delay := backoff.NewBackoff(queryRetryFirst, queryRetryMax)
 	for {
 		status, err := p.status(ctx, r.Member, id)
 		if err != nil || status.GetReplica() != r.Replica {

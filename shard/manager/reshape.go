@@ -28,8 +28,8 @@ type change string
 const (
 	// changeAdd adds the replica to the raft group as non-voting.
 	changeAdd change = "add"
-	// changeAsk queries the replica's applied index.
-	changeAsk change = "ask"
+	// changeRequest queries the replica's applied index.
+	changeRequest change = "ask"
 	// changePromote makes the replica a voter.
 	changePromote change = "promote"
 	// changeTellPromoted reports to placement that the replica is a voter, or that a learner's
@@ -78,7 +78,7 @@ func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64
 		case r.Joining && !follows:
 			return reshapeStep{changeAdd, r}, true
 		case r.Joining && p == unasked:
-			return reshapeStep{changeAsk, r}, true
+			return reshapeStep{changeRequest, r}, true
 		case r.Joining && p == caughtUp:
 			return reshapeStep{changePromote, r}, true
 		case r.Joining && p == unfed:
@@ -194,11 +194,11 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 	home, _ := m.home(d)
 	sound := func(member uint64) bool { return m.cfg.Alive(member) && !m.placement.Corrupt(id, member) }
 	step, ok := decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
-	if ok && step.change == changeAsk {
-		p = m.peers.ask(ctx, r, step.replica)
+	if ok && step.change == changeRequest {
+		p = m.peers.query(ctx, r, step.replica)
 		step, ok = decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	}
-	if m.Harmed(id) || ok && step.change == changeHandOver {
+	if m.Corrupt(id) || ok && step.change == changeHandOver {
 		// A corrupt replica cannot send snapshots. So it transfers the ownership before any other
 		// step, and is not chosen as the successor while there is an intact one.
 		intact := func(member uint64) bool { return sound(member) && !m.peers.reportsDamage(ctx, id, member) }
@@ -234,7 +234,7 @@ func (m *Manager) change(
 			PromoteReplica: &kvdpb.PromoteReplica{Shard: id, Replica: to.Replica, Learner: to.Learner}}})
 	case changeLetGo:
 		applied, _ := r.Applied()
-		if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, sound); err != nil {
+		if err := m.canRemove(ctx, replicaID{id, r.ID()}, applied, g, to, sound); err != nil {
 			return err
 		}
 		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
@@ -250,7 +250,7 @@ func (m *Manager) change(
 			// it only once enough other replicas have caught up, or writes would have to wait for
 			// them.
 			applied, _ := r.Applied()
-			if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, m.cfg.Alive); err != nil {
+			if err := m.canRemove(ctx, replicaID{id, r.ID()}, applied, g, to, m.cfg.Alive); err != nil {
 				return err
 			}
 		}
@@ -262,13 +262,13 @@ func (m *Manager) change(
 	return fmt.Errorf("unknown change %q", step.change)
 }
 
-// canSpare returns an error unless the given replica (out) can be removed safely. A majority of the
+// canRemove returns an error unless the given replica (out) can be removed safely. A majority of the
 // remaining voters must have reached the owner's applied index, and be on members for which the
 // function sound returns true.
-func (m *Manager) canSpare(
+func (m *Manager) canRemove(
 	ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool,
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(askTimeout))
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(queryTimeout))
 	defer cancel()
 	var wg sync.WaitGroup
 	var ready atomic.Int64

@@ -49,7 +49,7 @@ func TestMembershipChangesMoveRaftGroupTowardShardDescriptor(t *testing.T) {
 	}{
 		{name: "nothing to do", d: shape(func([]*kvdpb.Replica) {}), g: group(four)},
 		{name: "begun", d: joining, g: group(three), want: changeAdd, replica: 4},
-		{name: "added", d: joining, g: group(three, 4), want: changeAsk, replica: 4},
+		{name: "added", d: joining, g: group(three, 4), want: changeRequest, replica: 4},
 		{name: "behind", d: joining, g: group(three, 4), p: behind},
 		{name: "caught up", d: joining, g: group(three, 4), p: caughtUp, want: changePromote, replica: 4},
 		{name: "fed without its seed", d: joining, g: group(three, 4), p: unfed, want: changeGiveUp, replica: 4},
@@ -74,7 +74,7 @@ func TestMembershipChangesMoveRaftGroupTowardShardDescriptor(t *testing.T) {
 		{name: "a rebuild that leads again", d: rebuiltLeaving(0), g: group(four), want: changeHandOver, replica: 4},
 		{name: "a rebuild that is out", d: rebuiltLeaving(1), g: group([]uint64{1, 3, 4}), want: changeTellDropped, replica: 2},
 		{name: "a rebuild that joins", d: rebuiltJoining, g: group(three), want: changeAdd, replica: 4},
-		{name: "a rebuild that follows", d: rebuiltJoining, g: group(three, 4), want: changeAsk, replica: 4},
+		{name: "a rebuild that follows", d: rebuiltJoining, g: group(three, 4), want: changeRequest, replica: 4},
 		{name: "a rebuild that votes", d: rebuiltJoining, g: group(four), want: changeTellPromoted, replica: 4},
 		{name: "given up before it came", d: leaving(3), g: group(three), want: changeTellDropped, replica: 4},
 	} {
@@ -112,7 +112,7 @@ func TestNewReplicaJoinsOnlyAfterFormerReplicaIsRemoved(t *testing.T) {
 // former replica's applied index must not count for the new replica.
 func TestCatchUpCheckIgnoresProgressOfReplacedReplica(t *testing.T) {
 	answer := &kvdpb.ReplicaStatus{Shard: 2, Replica: 2, AppliedIndex: 100}
-	m := assemble(withDefaults(Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}), nil)
+	m := assemble(withDefaults(Config{QueryReplica: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}), nil)
 	to := &kvdpb.Replica{Member: 20, Replica: 4}
 	require.Equal(t, behind, m.peers.reaches(t.Context(), 2, to, 50))
 	answer.Replica = 4
@@ -133,11 +133,11 @@ func TestReplicaRebuildWaitsForQuorumToCatchUp(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := assemble(withDefaults(Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) {
+				m := assemble(withDefaults(Config{QueryReplica: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) {
 					return &kvdpb.ReplicaStatus{Replica: 3, AppliedIndex: c.applied}, nil
 				}}), nil)
 				g := multiraft.Membership{Voters: map[uint64]uint64{1: 10, 2: 20, 3: 30, 4: 40}}
-				err := m.canSpare(t.Context(), replicaID{2, 2}, 50, g, &kvdpb.Replica{Replica: 4, Member: 40}, func(member uint64) bool {
+				err := m.canRemove(t.Context(), replicaID{2, 2}, 50, g, &kvdpb.Replica{Replica: 4, Member: 40}, func(member uint64) bool {
 					return member != 10 && member != c.corrupt
 				})
 				require.Equal(t, c.spare, err == nil, "%v", err)

@@ -53,7 +53,7 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	m.runner.background(d.Shard, func(ctx context.Context) {
 		defer m.note(d.Shard, func(r *record) { r.resignAgain = time.Now().Add(m.cfg.scaled(handOverFirst)) })
 		for _, to := range successors {
-			if m.peers.reportsDamage(ctx, d.Shard, to.Member) || m.peers.ask(ctx, r, to) != caughtUp {
+			if m.peers.reportsDamage(ctx, d.Shard, to.Member) || m.peers.query(ctx, r, to) != caughtUp {
 				continue
 			}
 			err := r.Resign(ctx, to.Replica)

@@ -328,7 +328,7 @@ func (w *world) start(member uint64, a action) {
 	})
 }
 
-// reached models peers.ask: a running replica catches up if its group has an owner.
+// reached models peers.query: a running replica catches up if its group has an owner.
 func (w *world) reached(id uint64, r *kvdpb.Replica) progress {
 	m := w.machines[r.Member]
 	if !m.up || m.running[id] != r.Replica {
@@ -348,7 +348,7 @@ func (w *world) change(id uint64) bool {
 	self, owner := w.machines[g.owner].running[id], g.owner
 	raft := multiraft.Membership{Voters: maps.Clone(g.voters), NonVoting: maps.Clone(g.nonVoting)}
 	step, ok := decideChange(d, raft, self, 0, unasked, alive, alive)
-	if ok && step.change == changeAsk {
+	if ok && step.change == changeRequest {
 		step, ok = decideChange(d, raft, self, 0, w.reached(id, step.replica), alive, alive)
 	}
 	if !ok {
@@ -359,7 +359,8 @@ func (w *world) change(id uint64) bool {
 		return false
 	}
 	w.effect(owner, func() {
-		if w.elect(); g.owner != owner {
+		w.elect()
+		if g.owner != owner {
 			return // without a majority nothing is logged
 		}
 		switch step.change {

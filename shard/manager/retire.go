@@ -28,7 +28,7 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 		return err
 	}
 	marking := m.disk.setMark(a.shard, a.replica, markRemoved)
-	if marking != nil && !scratch.IsFull(marking) {
+	if marking != nil && !scratch.IsDiskFull(marking) {
 		return marking
 	}
 	m.mu.Lock()

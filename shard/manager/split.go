@@ -44,7 +44,7 @@ func (sp *splitter) split(ctx context.Context, key []byte) (left, right *kvdpb.D
 	for _, replica := range parent.Replicas {
 		members = append(members, replica.Member)
 	}
-	if err := sp.room(ctx, members); err != nil {
+	if err := sp.checkCapacity(ctx, members); err != nil {
 		return nil, nil, err
 	}
 	s := sp.beginSplit(ctx, parent.Shard, key)
@@ -237,9 +237,9 @@ type splitter struct {
 	log       *zap.Logger
 	disk      *disk
 	engine    *mvcc.Engine
-	// room and bind are Config.Room and Config.Bind.
-	room func(ctx context.Context, members []uint64) error
-	bind func(shard uint64) shard.Raft
+	// checkCapacity and bind are Config.CheckCapacity and Config.Bind.
+	checkCapacity func(ctx context.Context, members []uint64) error
+	bind          func(shard uint64) shard.Raft
 	// seeding is a semaphore that limits how many initial stores are created concurrently.
 	seeding chan struct{}
 

@@ -106,9 +106,9 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 		Shard: a.shard, Replica: a.replica, Descriptor: desc, Joined: !began(desc, a.replica),
 		Engine: m.cfg.Engine, Dir: m.disk.store(a.shard, a.replica),
 		Raft: m.cfg.Bind(a.shard), Sequencer: m.cfg.Sequencer, Sink: m.cfg.Sink, Workers: m.workers, Heads: m.cfg.Heads, Txns: m.cfg.Txns, Leases: m.cfg.Leases,
-		OnReshape: m.Wake,
-		OnBroken:  func(_ uint64, err error) { m.repairs.harm(replicaID{a.shard, a.replica}, err) },
-		Spared:    m.repairs.spared,
+		OnReshape:   m.Wake,
+		OnFailed:    func(_ uint64, err error) { m.repairs.reportCorruption(replicaID{a.shard, a.replica}, err) },
+		Replaceable: m.repairs.replaceable,
 		OnOwner: func(id uint64, here bool) {
 			m.cfg.Changed(id)
 			if here {
@@ -123,7 +123,7 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 // awaitCapacity waits until this member can take another shard, or ctx ends.
 func (m *Manager) awaitCapacity(ctx context.Context) error {
 	for {
-		err := m.cfg.Room(ctx, []uint64{m.cfg.Member})
+		err := m.cfg.CheckCapacity(ctx, []uint64{m.cfg.Member})
 		if err == nil || !timeutil.Sleep(ctx, retryAfter) {
 			return err
 		}
@@ -151,7 +151,7 @@ func (m *Manager) publish(id uint64, l *local) {
 func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
 	r.Break(err)
 	if m.cfg.Raft.HasReplica(p.shard, p.replica) {
-		rc := multiraft.ReplicaConfig{Shard: p.shard, Replica: p.replica, Broken: true}
+		rc := multiraft.ReplicaConfig{Shard: p.shard, Replica: p.replica, Failed: true}
 		if err := m.cfg.Raft.StartReplica(rc, func() multiraft.StateMachine { return r }); err != nil {
 			m.log.Warn("a damaged replica cannot vote", zap.Uint64("shard", p.shard), zap.Error(err))
 		}
@@ -159,7 +159,7 @@ func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
 	m.publish(p.shard, &local{Replica: r, replica: p.replica})
 	m.log.Error("a replica cannot start: its data is damaged", zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
 		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.Error(err))
-	m.repairs.harm(p, err)
+	m.repairs.reportCorruption(p, err)
 }
 
 // loseUnopened is like lose, for a replica that was not created yet.

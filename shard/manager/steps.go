@@ -41,7 +41,7 @@ func (m *Manager) step() {
 	for _, a := range actions {
 		m.begin(a)
 	}
-	if len(actions) > 0 || m.Damaged() > 0 || !v.rests() {
+	if len(actions) > 0 || m.CorruptCount() > 0 || !v.rests() {
 		m.runner.schedulePoll()
 	}
 	m.forget(v.shards)
@@ -97,7 +97,7 @@ func (m *Manager) look(only uint64) (situation, error) {
 		}
 		if l != nil {
 			_, epoch := l.Owner()
-			o := observed{running: true, broken: l.Broken() != nil, hasSeed: true, hasLog: true,
+			o := observed{running: true, broken: l.Failed() != nil, hasSeed: true, hasLog: true,
 				started: true, pending: l.Pending().GetShard(), serving: l.Serving(), epoch: epoch}
 			p := m.splits.state(d.Shard).proposed
 			o.proposed, o.proposedIn = p.child, p.epoch

@@ -14,7 +14,7 @@ const AuthExempt = math.MaxUint64
 const AuthStandby = 1 << 62
 
 // Standby reports whether the cluster was a standby when the sequencer produced s.
-func (s Stamp) Standby() bool { return s.AuthVersion&AuthStandby != 0 }
+func (s Reading) Standby() bool { return s.AuthVersion&AuthStandby != 0 }
 
 // ErrOldAuth means that users, roles or permissions have changed since the request was authorized.
 // Nothing was written or returned, and the gateway authorizes and sends the request again. It is

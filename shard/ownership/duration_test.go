@@ -35,8 +35,8 @@ func TestNewOwnerWaitsForPreviousOwnersReadLeaseDuration(t *testing.T) {
 				claim(3, last)
 				wait := s.WaitOut()
 				for at := time.Duration(0); at < 3*time.Second; at += 50 * time.Millisecond {
-					stamp := Stamp{SeqEpoch: 1, Reading: at}
-					require.NotEqual(t, lease.Covers(stamp, 1), wait.Answer(stamp), "%d, %d, %d ms at %v", first, unserved, last, at)
+					stamp := Reading{SeqEpoch: 1, Reading: at}
+					require.NotEqual(t, lease.Covers(stamp, 1), wait.Observe(stamp), "%d, %d, %d ms at %v", first, unserved, last, at)
 				}
 			}
 		}

@@ -36,9 +36,9 @@ func leaseOf(millis uint32) time.Duration {
 	return max(LeaseDuration, time.Duration(millis)*time.Millisecond)
 }
 
-// Stamp is the sequencer's clock reading, together with versions of the cluster state. Every
+// Reading is the sequencer's clock reading, together with versions of the cluster state. Every
 // sequencer response includes it.
-type Stamp struct {
+type Reading struct {
 	// SeqEpoch is the sequencer's epoch in the placement group.
 	SeqEpoch uint64
 	// Reading is the time on the sequencer's clock. The sequencer read the clock while its own
@@ -83,13 +83,13 @@ func (l Lease) duration() time.Duration { return max(l.Duration, LeaseDuration) 
 // Covers reports whether the lease was valid for the given ownership epoch at the time s on the
 // sequencer's clock. To serve a client's read, the caller must follow this order: receive the read,
 // get s from the sequencer, and only then load epoch.
-func (l Lease) Covers(s Stamp, epoch uint64) bool {
+func (l Lease) Covers(s Reading, epoch uint64) bool {
 	return l.Epoch != 0 && l.Epoch == epoch && l.SeqEpoch == s.SeqEpoch && s.Reading < l.Begin+l.duration()
 }
 
 // Aged reports whether the lease should be renewed in the background at the clock reading in s: a
 // third of its duration has passed, or the sequencer has changed.
-func (l Lease) Aged(s Stamp) bool {
+func (l Lease) Aged(s Reading) bool {
 	return l.SeqEpoch != s.SeqEpoch || s.Reading >= l.Begin+l.duration()/3
 }
 
@@ -111,7 +111,7 @@ func (l Lease) Newer(other Lease) bool {
 type WaitOut struct {
 	// lease is the duration of the earlier owners' read leases.
 	lease   time.Duration
-	base    Stamp
+	base    Reading
 	hasBase bool
 	// provenEpoch is the highest epoch of a sequencer that has responded "not serving yet" to the
 	// new owner. That response proves that the sequencer had not reported any time on its clock
@@ -128,10 +128,10 @@ func (s State) WaitOut() *WaitOut { return &WaitOut{lease: s.PriorLease(), ready
 // Ready reports whether the owner may log Serving.
 func (w *WaitOut) Ready() bool { return w.ready }
 
-// Answer processes a time that the sequencer has reported from its clock. It returns true once the
+// Observe processes a time that the sequencer has reported from its clock. It returns true once the
 // read leases of earlier owners have expired. It ignores late responses from earlier sequencer
 // epochs.
-func (w *WaitOut) Answer(s Stamp) bool {
+func (w *WaitOut) Observe(s Reading) bool {
 	switch {
 	case w.ready:
 	case s.SeqEpoch < w.provenEpoch || (w.hasBase && s.SeqEpoch < w.base.SeqEpoch):

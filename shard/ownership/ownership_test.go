@@ -102,8 +102,8 @@ func TestStateProtoRoundTrip(t *testing.T) {
 	require.Equal(t, State{}, FromProto(nil))
 }
 
-func at(seqEpoch uint64, ms int) Stamp {
-	return Stamp{SeqEpoch: seqEpoch, Reading: time.Duration(ms) * time.Millisecond}
+func at(seqEpoch uint64, ms int) Reading {
+	return Reading{SeqEpoch: seqEpoch, Reading: time.Duration(ms) * time.Millisecond}
 }
 
 func TestReadLeaseCoversOnlyItsEpochAndDuration(t *testing.T) {
@@ -117,27 +117,27 @@ func TestReadLeaseCoversOnlyItsEpochAndDuration(t *testing.T) {
 
 func TestNewOwnerMayServeOnceReadLeaseDurationHasPassed(t *testing.T) {
 	w := State{MustWait: true}.WaitOut()
-	require.False(t, w.Answer(at(2, 100)))
-	require.False(t, w.Answer(at(2, 499)))
-	require.False(t, w.Answer(at(1, 9000)), "a late answer of a lower epoch is no change")
-	require.True(t, w.Answer(at(2, 500)))
+	require.False(t, w.Observe(at(2, 100)))
+	require.False(t, w.Observe(at(2, 499)))
+	require.False(t, w.Observe(at(1, 9000)), "a late answer of a lower epoch is no change")
+	require.True(t, w.Observe(at(2, 500)))
 	require.True(t, State{MustWait: false}.WaitOut().Ready())
 }
 
 func TestNewOwnerStopsWaitingForReadLeasesAfterSequencerFailover(t *testing.T) {
 	w := State{MustWait: true}.WaitOut()
 	w.NotYetServing(3)
-	require.False(t, w.Answer(at(2, 100)), "late answer of the lost sequencer")
-	require.True(t, w.Answer(at(3, 5)), "epoch 3 said 'not yet serving' after the claim")
+	require.False(t, w.Observe(at(2, 100)), "late answer of the lost sequencer")
+	require.True(t, w.Observe(at(3, 5)), "epoch 3 said 'not yet serving' after the claim")
 
 	w = State{MustWait: true}.WaitOut()
-	require.False(t, w.Answer(at(2, 100)))
-	require.True(t, w.Answer(at(3, 5)), "a reading of a lower epoch came before")
+	require.False(t, w.Observe(at(2, 100)))
+	require.True(t, w.Observe(at(3, 5)), "a reading of a lower epoch came before")
 
 	w = State{MustWait: true}.WaitOut()
-	require.False(t, w.Answer(at(3, 5)), "the first reading seen proves nothing")
-	require.False(t, w.Answer(at(3, 404)))
-	require.True(t, w.Answer(at(3, 405)))
+	require.False(t, w.Observe(at(3, 5)), "the first reading seen proves nothing")
+	require.False(t, w.Observe(at(3, 404)))
+	require.True(t, w.Observe(at(3, 405)))
 }
 
 // For any sequence of clock readings, a deposed owner's read lease covers only readings from before
@@ -152,7 +152,7 @@ func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 		w := State{MustWait: true}.WaitOut()
 		ready := false
 		for range rapid.IntRange(1, 20).Draw(t, "readings") {
-			ready = ready || w.Answer(at(1, now))
+			ready = ready || w.Observe(at(1, now))
 			if ready && old.Covers(at(1, now), 1) {
 				t.Fatalf("successor ready at %d ms inside the lease of its predecessor from %d ms", now, begin)
 			}
@@ -161,7 +161,7 @@ func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 	})
 }
 
-// Once Spares is true, it stays true until the next claim. A member may therefore propose Serving
+// Once SkipsWait is true, it stays true until the next claim. A member may therefore propose Serving
 // together with its claim.
 func TestSkippingReadLeaseWaitStaysAllowedUntilOwnerChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -181,7 +181,7 @@ func TestSkippingReadLeaseWaitStaysAllowedUntilOwnerChanges(t *testing.T) {
 			apply()
 		}
 		member := number()
-		if !s.Spares(member) {
+		if !s.SkipsWait(member) {
 			return
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "meanwhile") {

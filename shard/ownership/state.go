@@ -117,7 +117,7 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 		Member:      c.GetMember(),
 		Replica:     c.GetReplica(),
 		Incarnation: c.GetIncarnation(),
-		MustWait:    !prev.Spares(c.GetMember()),
+		MustWait:    !prev.SkipsWait(c.GetMember()),
 
 		ReadLeaseMillis: c.GetReadLeaseMillis(),
 	}
@@ -133,7 +133,7 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 	return None, prev.IsOwner(c.GetMember(), c.GetReplica(), c.GetIncarnation())
 }
 
-// Spares reports whether member can claim the next epoch without waiting for read leases to expire.
+// SkipsWait reports whether member can claim the next epoch without waiting for read leases to expire.
 // That is always true if there was no previous owner. Otherwise the previous owner must have
 // started serving, which proves that all leases before its own have expired. One of these
 // conditions must then rule out the previous owner's own lease:
@@ -145,7 +145,7 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 // command together with its claim. If another member's claim applies first, that Serving command
 // makes the other member serve. That is equally safe, because no other replica can hold a lease by
 // then.
-func (s *State) Spares(member uint64) bool {
+func (s *State) SkipsWait(member uint64) bool {
 	return s.Epoch == 0 || (s.Serving && (s.Released || s.Member == member))
 }
 

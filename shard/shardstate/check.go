@@ -54,8 +54,8 @@ const (
 	NoSuchMerge
 	// BadMerge means that the neighbor or the data to absorb is invalid for this shard.
 	BadMerge
-	// Unsettled means that the shard has an unfinished cross-shard transaction.
-	Unsettled
+	// Undecided means that the shard has an unfinished cross-shard transaction.
+	Undecided
 	// Surrendered means that the shard has permanently given up its keys in a merge.
 	Surrendered
 )
@@ -86,7 +86,7 @@ func (r Rejection) String() string {
 		return "no such merge"
 	case BadMerge:
 		return "merge does not fit the shard"
-	case Unsettled:
+	case Undecided:
 		return "a transaction is not settled"
 	case Surrendered:
 		return "the shard has surrendered"

@@ -61,10 +61,12 @@ func (s *State) foreseeTransactions(x *kvdpb.ShardTransactions) {
 	}
 	for _, d := range x.Decisions {
 		p := s.Txns.Prepared[string(d.Txn)]
-		if delete(s.Txns.Prepared, string(d.Txn)); p == nil || d.Revision == 0 {
+		delete(s.Txns.Prepared, string(d.Txn))
+		if p == nil || d.Revision == 0 {
 			continue
 		}
-		if s.LastRevision = d.Revision; p.Staged != nil {
+		s.LastRevision = d.Revision
+		if p.Staged != nil {
 			s.Txns.Records[string(d.Txn)] = &kvdpb.TxnRecord{Anchor: p.Anchor}
 		}
 	}

@@ -148,7 +148,7 @@ func (s *State) CheckFreeze(c *kvdpb.ShardFreeze) Rejection {
 	case !bytes.Equal(c.GetStart(), s.Span.Start) || !bytes.Equal(c.GetEnd(), s.Span.End):
 		return BadMerge
 	case !s.Txns.settled():
-		return Unsettled
+		return Undecided
 	}
 	return Accepted
 }
@@ -296,7 +296,7 @@ func (s *State) checkAbsorb(c *kvdpb.ShardAbsorb) Rejection {
 	case s.Frozen != nil:
 		return MergePending
 	case len(s.Txns.Prepared) > 0:
-		return Unsettled
+		return Undecided
 	}
 	return Accepted
 }

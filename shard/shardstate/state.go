@@ -167,17 +167,17 @@ func (s *State) raise(level uint32) { s.level = max(s.level, version.Level(level
 // would.
 func Understood(c *kvdpb.ShardCommand) error {
 	if c.GetCommand() == nil {
-		return &protocheck.Error{What: "a command of the shard"}
+		return &protocheck.UnknownFieldError{What: "a command of the shard"}
 	}
 	if max(c.GetClaim().GetLevel(), c.GetRaise().GetLevel()) > uint32(version.Newest) {
-		return &protocheck.Error{What: "the shard's log"}
+		return &protocheck.UnknownFieldError{What: "the shard's log"}
 	}
-	return protocheck.Check(c)
+	return protocheck.CheckKnownFields(c)
 }
 
 func understoodState(s *kvdpb.ShardState) error {
 	if s.GetLevel() > uint32(version.Newest) {
-		return &protocheck.Error{What: "the shard's state"}
+		return &protocheck.UnknownFieldError{What: "the shard's state"}
 	}
-	return protocheck.Check(s)
+	return protocheck.CheckKnownFields(s)
 }

@@ -48,7 +48,7 @@ func TestCheckReportsObstaclesWhileEtcdRuns(t *testing.T) {
 		require.Error(t, err)
 		require.Contains(t, out, "etcd is running")
 
-		learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.Address(t)}))(t).Member.ID
+		learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.LoopbackAddress(t)}))(t).Member.ID
 		c.requireCheck(fmt.Sprintf("member %x is a learner", learner))
 		must(cli.MemberRemove(ctx, learner))(t)
 		c.requireCheck("")
@@ -63,7 +63,7 @@ func TestCheckReportsObstaclesWhileEtcdRuns(t *testing.T) {
 		c.requireCheck("")
 		require.Contains(t, must(c.kvd("check"))(t), "NOSPACE alarm is active")
 
-		unstarted := must(cli.MemberAdd(ctx, []string{"http://" + loopback.Address(t)}))(t).Member.ID
+		unstarted := must(cli.MemberAdd(ctx, []string{"http://" + loopback.LoopbackAddress(t)}))(t).Member.ID
 		c.requireCheck(fmt.Sprintf("member %x has never started", unstarted))
 		c.signal(syscall.SIGKILL, c.members...)
 		c.requireRefusal("has never started")
@@ -113,10 +113,10 @@ func TestCheckIgnoresRejectedLearner(t *testing.T) {
 	t.Parallel()
 	c := startEtcd(t, "3.4", layout{members: 1, flags: []string{"--strict-reconfig-check=false"}})
 	ctx, cli := testcluster.Context(t), c.client("")
-	learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.Address(t)}))(t).Member.ID
+	learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.LoopbackAddress(t)}))(t).Member.ID
 	// etcd 3.4 can drop a membership change that directly follows another.
 	must(cli.Put(ctx, "key", ""))(t)
-	_, err := cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.Address(t)})
+	_, err := cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.LoopbackAddress(t)})
 	require.ErrorContains(t, err, "too many learner")
 	must(cli.Put(ctx, "key", ""))(t)
 	must(cli.MemberRemove(ctx, learner))(t)
@@ -124,7 +124,7 @@ func TestCheckIgnoresRejectedLearner(t *testing.T) {
 	c.requireCheck("")
 }
 
-func TestDamagedDirectoryStaysUnchanged(t *testing.T) {
+func TestCorruptDirectoryStaysUnchanged(t *testing.T) {
 	t.Parallel()
 	c := startEtcd(t, "3.6", layout{members: 1})
 	c.signal(syscall.SIGTERM, c.members...)

@@ -70,7 +70,7 @@ func startEtcd(t *testing.T, release string, l layout) *cluster {
 	}
 	var initial []string
 	for i := range l.members {
-		m := &member{name: fmt.Sprint("m", i), dir: t.TempDir(), clientURL: scheme + loopback.Address(t), peerURL: scheme + loopback.Address(t)}
+		m := &member{name: fmt.Sprint("m", i), dir: t.TempDir(), clientURL: scheme + loopback.LoopbackAddress(t), peerURL: scheme + loopback.LoopbackAddress(t)}
 		c.members, initial = append(c.members, m), append(initial, m.name+"="+m.peerURL)
 	}
 	c.flags = slices.Concat(c.flags, []string{"--initial-cluster=" + strings.Join(initial, ","), "--bcrypt-cost=4"})

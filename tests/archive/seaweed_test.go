@@ -47,7 +47,7 @@ func startSeaweed(t *testing.T) *seaweed {
 	}
 	w := &seaweed{binary: binary, dir: t.TempDir()}
 	for range 8 {
-		port, err := loopback.Reserve()
+		port, err := loopback.ReservePort()
 		require.NoError(t, err)
 		t.Cleanup(port.Release)
 		w.ports = append(w.ports, strconv.Itoa(port.Number))

@@ -85,7 +85,7 @@ func TestEtcdReleasesDoNotStartInKvdDirectory(t *testing.T) {
 		m := testcluster.New(t, cluster.Options{Binary: etcd}).Members[0]
 		dir, err := datadir.Open(m.DataDir)
 		require.NoError(t, err)
-		require.NoError(t, dir.WriteStamp(datadir.Stamp{ClusterID: 1, MemberID: 2, Level: version.Level10}))
+		require.NoError(t, dir.WriteIdentity(datadir.Identity{ClusterID: 1, MemberID: 2, Level: version.Level10}))
 		require.NoError(t, dir.Close())
 		for _, args := range [][]string{nil, {"--wal-dir", t.TempDir()}} {
 			m.SetArgs(args...)

@@ -19,9 +19,9 @@ const (
 	apiServers = 3
 	// pageKeys is the page size, in objects, with which an API server lists a kind.
 	pageKeys = 500
-	// askEvery is the interval between an API server's watch progress requests. Each request goes
+	// progressRequestInterval is the interval between an API server's watch progress requests. Each request goes
 	// to the watch of the next kind of object.
-	askEvery = 100 * time.Millisecond
+	progressRequestInterval = 100 * time.Millisecond
 )
 
 // apiServer simulates the etcd client of a Kubernetes API server.
@@ -80,7 +80,7 @@ func (a *apiServer) follow(ctx context.Context, wg *sync.WaitGroup, failed func(
 		})
 	}
 	wg.Go(func() {
-		tick := time.NewTicker(askEvery)
+		tick := time.NewTicker(progressRequestInterval)
 		defer tick.Stop()
 		for n := 0; ; n++ {
 			select {

@@ -146,7 +146,8 @@ func (w *world) place(ctx context.Context, kv etcdserverpb.KVClient, from, to in
 		return err
 	}
 	for _, at := range known {
-		if *at = 0; there {
+		*at = 0
+		if there {
 			*at = resp.Header.Revision
 		}
 	}

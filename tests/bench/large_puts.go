@@ -42,7 +42,8 @@ func (l *largeRun) withPuts(ctx context.Context, name string, fn func() error) e
 			_, err := l.cli.Put(ctx, fmt.Sprintf("/%c/steady/%d", "az"[n%2], n%maxSteadyPuts), strings.Repeat("v", steadyBytes))
 			mu.Lock()
 			defer mu.Unlock()
-			if latency.add(time.Since(due)); err != nil {
+			latency.add(time.Since(due))
+			if err != nil {
 				failed++
 			}
 		})

@@ -53,7 +53,8 @@ func (l *largeRun) listPages(ctx context.Context, limit int64, keysOnly bool) er
 			if bytes.Compare(kv.Key, last) <= 0 {
 				return fmt.Errorf("key %s was listed after %s", kv.Key, last)
 			}
-			if last = kv.Key; !keysOnly {
+			last = kv.Key
+			if !keysOnly {
 				if err := checkObject(kv.Key, kv.Value); err != nil {
 					return err
 				}

@@ -268,7 +268,8 @@ func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *w
 		w.request, w.more = txnFrame(t.keys, cfg.valueBytes)
 		w.keyAt, w.more = w.more[0], w.more[1:]
 		w.atLeast = 1
-		if w.step = 1; t.far {
+		w.step = 1
+		if t.far {
 			w.step = cfg.keys / t.keys
 		}
 		w.picks -= (t.keys - 1) * w.step

@@ -73,7 +73,8 @@ func TestScaleResultsCombineOnlyEqualSetups(t *testing.T) {
 	if all.adopt(setup{SHA256: "other"}, all.Method) == nil || all.adopt(setup{}, scaleMethod{}) == nil {
 		t.Error("another build or method was accepted")
 	}
-	if all.put(scaledPuts(100, 300).Series[0]); len(all.Series) != 1 || all.Series[0].rate(9) != 300 {
+	all.put(scaledPuts(100, 300).Series[0])
+	if len(all.Series) != 1 || all.Series[0].rate(9) != 300 {
 		t.Error("the series was not replaced")
 	}
 }
@@ -118,7 +119,8 @@ func TestScaleClientsPartitionAllKeys(t *testing.T) {
 	rng, seen := rand.New(rand.NewPCG(1, 1)), map[int]bool{}
 	for i := range 30 * scaleKeys {
 		n := ownKey(rng, i%clients, clients)
-		if seen[n] = true; n >= scaleKeys || n%clients != i%clients {
+		seen[n] = true
+		if n >= scaleKeys || n%clients != i%clients {
 			t.Fatalf("client %d picked key %d", i%clients, n)
 		}
 	}

@@ -124,7 +124,8 @@ func (s *system) snapshot(ctx context.Context, o *options) (out snapshotSample, 
 		return out, err
 	}
 	out.save, err = s.save(ctx, o, file)
-	if out.memory = watch(); err != nil {
+	out.memory = watch()
+	if err != nil {
 		return out, err
 	}
 	info, err := os.Stat(file)

@@ -78,7 +78,8 @@ func TestInterruptedBenchmarkResumesOnlyWithTheSameBuild(t *testing.T) {
 		}
 		ran = nil
 		return all, all.measure(t.Context(), s, groups[:3], func(g group) (*report, error) {
-			if ran = append(ran, g.name); g.name == failing {
+			ran = append(ran, g.name)
+			if g.name == failing {
 				return nil, io.ErrUnexpectedEOF
 			}
 			r := &report{figures: figures{"kvd/1: put, per second": {1, 2}}}

@@ -35,7 +35,7 @@ func TestClusterRecoversFromFaultsInjectedOneAtATime(t *testing.T) {
 			cfg := Config{Binary: bin, Seed: c.seed, Only: c.faults, Faults: 8 * time.Second, Recovery: time.Minute, Log: t.Logf}
 			result, err := Run(t.Context(), cfg)
 			require.NoError(t, err)
-			if result.Report.Answered < minResponses || result.Watches < minWatches || len(result.Held) == 0 {
+			if result.Report.Succeeded < minResponses || result.Watches < minWatches || len(result.Held) == 0 {
 				t.Errorf("the round says little: %+v", result)
 			}
 		})

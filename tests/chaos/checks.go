@@ -76,7 +76,7 @@ func (r *round) awaitEnoughHistory(ctx context.Context) error {
 	return until(ctx, time.Now().Add(r.cfg.Recovery), "traffic", func(context.Context) error {
 		responses := 0
 		for _, op := range r.traffic.Recorder.Operations() {
-			if op.Outcome == history.Answered {
+			if op.Outcome == history.Succeeded {
 				responses++
 			}
 		}

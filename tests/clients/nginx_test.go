@@ -56,7 +56,7 @@ func startNginx(t *testing.T, server, member string) string {
 		nginx, err = exec.LookPath("/usr/sbin/nginx")
 	}
 	require.NoError(t, err, "nginx is missing: see tests/README.md")
-	dir, address := t.TempDir(), loopback.Address(t)
+	dir, address := t.TempDir(), loopback.LoopbackAddress(t)
 	config := filepath.Join(dir, "nginx.conf")
 	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, fmt.Sprintf(server, address, member)), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))

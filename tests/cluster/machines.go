@@ -32,7 +32,8 @@ func Isolate() (*exec.Cmd, error) {
 	// SIGTERM lets the process thaw a frozen disk, on which members could not even be killed.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGTERM}
 	var err error
-	if spawn(func() { err = cmd.Start() }); err != nil {
+	spawn(func() { err = cmd.Start() })
+	if err != nil {
 		return nil, fmt.Errorf("creating network and mount namespaces, which needs root: %w", err)
 	}
 	return cmd, nil

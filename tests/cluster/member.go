@@ -362,7 +362,7 @@ func (m *Member) LogTail(limit int64) string { return tail(m.LogPath, limit) }
 func newMember(c *Cluster, index int) (*Member, error) {
 	m := &Member{Index: index, Name: fmt.Sprintf("m%d", index+1), cluster: c}
 	for range 3 {
-		p, err := loopback.Reserve()
+		p, err := loopback.ReservePort()
 		if err != nil {
 			m.releasePorts()
 			return nil, err

@@ -22,7 +22,7 @@ func (m *Member) reserveTenantPorts() error {
 	if n == 0 {
 		return nil
 	}
-	ports, err := loopback.ReserveRow(n)
+	ports, err := loopback.ReservePorts(n)
 	if err == nil {
 		m.ports, m.firstTenantPort = append(m.ports, ports...), ports[0].Number
 	}

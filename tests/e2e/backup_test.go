@@ -176,7 +176,8 @@ func checkSnapshotState(t *testing.T, path string, revision int64, want []*mvccp
 	got, newest, leases := map[string]*mvccpb.KeyValue{}, int64(0), map[int64]bool{}
 	must(t, "read", r.Rows(t.Context(), func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		newest = rev.Main
-		if delete(got, string(kv.Key)); !rev.Tombstone {
+		delete(got, string(kv.Key))
+		if !rev.Tombstone {
 			got[string(kv.Key)] = &mvccpb.KeyValue{Key: []byte(string(kv.Key)), Value: []byte(string(kv.Value)),
 				CreateRevision: kv.Create, ModRevision: kv.Mod, Version: kv.Version, Lease: kv.Lease}
 		}

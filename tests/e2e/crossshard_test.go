@@ -132,7 +132,7 @@ func bankKey(i int) string { return fmt.Sprintf("bank/%02d", i) }
 // the same in every read, in every watch response and at the end, and no request may hang.
 func TestCrossShardBankTransfersPreserveTotalUnderFaults(t *testing.T) {
 	onlyKvd(t)
-	seed := testseed.New(t)
+	seed := testseed.NewSeed(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: true}
 	for i := range bankAccounts {

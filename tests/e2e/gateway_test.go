@@ -291,7 +291,7 @@ func TestHTTPAndMetricsCanListenOnSeparatePorts(t *testing.T) {
 	m := c.Members[0]
 	var urls []string
 	for range 2 {
-		urls = append(urls, "http://"+loopback.Address(t))
+		urls = append(urls, "http://"+loopback.LoopbackAddress(t))
 	}
 	socket := filepath.Join(t.TempDir(), "client.sock")
 	m.SetArgs("--listen-client-http-urls="+urls[0], "--listen-metrics-urls="+urls[1],

@@ -95,7 +95,7 @@ func TestLinearizabilityModelRejectsStaleReadsAndLostSwaps(t *testing.T) {
 // linearizable history per key while members are killed, paused and restarted, and shards are
 // split. The seed repeats a run's requests and faults, but not its timing.
 func TestRequestsAreLinearizableUnderFaultsAndSplits(t *testing.T) {
-	seed := testseed.New(t)
+	seed := testseed.NewSeed(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: binaries.kvd}
 	var pinned []*clientv3.Client

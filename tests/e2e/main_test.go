@@ -18,7 +18,8 @@ var binaries struct {
 }
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
+	flag.Parse()
+	if testing.Short() {
 		fmt.Println("cluster tests do not run with -short")
 		return
 	}

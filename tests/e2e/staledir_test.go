@@ -41,7 +41,7 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	t.Run("Twin", func(t *testing.T) {
 		args := append(m.Args(), "--data-dir="+twin)
 		for _, flag := range []string{"peer", "client"} {
-			port, err := loopback.Reserve()
+			port, err := loopback.ReservePort()
 			must(t, "reserve a port", err)
 			defer port.Release()
 			args = append(args, fmt.Sprintf("--listen-%s-urls=http://127.0.0.1:%d", flag, port.Number))

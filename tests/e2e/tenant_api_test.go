@@ -58,7 +58,8 @@ func repeat[T any](ctx context.Context, stop <-chan struct{}, pace time.Duration
 	for {
 		one, cancel := context.WithTimeout(ctx, testcluster.Timeout)
 		err := step(one, with)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 		select {

@@ -16,10 +16,10 @@ func TestMigrationWorksWhenTargetRootUserHasNoPassword(t *testing.T) {
 		t.Skip("starts two members")
 	}
 	t.Parallel()
-	p, source := prepare(t, install(t), "m1"), loopback.Address(t)
+	p, source := prepare(t, install(t), "m1"), loopback.LoopbackAddress(t)
 	sh := p.sh
 	old := sh.start(t, fmt.Sprintf("echo secret >root; exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
-		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", source, loopback.Address(t)))
+		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", source, loopback.LoopbackAddress(t)))
 	p.serve(t, "", "m1")
 	old.await(t, "ready to serve client requests", 1)
 	sh.run(t, "kvctl --endpoints "+source+" --user root:secret put k v")

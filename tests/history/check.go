@@ -38,7 +38,7 @@ func (p placed) revision() int64 { return p.place / 2 }
 
 // Report has the statistics of a checked history.
 type Report struct {
-	Operations, Answered, Refused, Unknown int
+	Operations, Succeeded, Refused, Unknown int
 	// Happened counts the writes with an unknown outcome that took effect. Ended counts the leases
 	// whose expiry or revocation deleted keys.
 	Happened, Ended int
@@ -57,8 +57,8 @@ func Check(operations []*Operation, leases []*LeaseCall, log *Log) (Report, erro
 	}
 	for _, op := range operations {
 		switch op.Outcome {
-		case Answered:
-			report.Answered++
+		case Succeeded:
+			report.Succeeded++
 			c.checkResponse(op)
 		case Refused:
 			report.Refused++
@@ -166,7 +166,7 @@ func dropHeaders(t *pb.TxnResponse) {
 func (c *checker) checkRealTime() {
 	byCall := slices.Clone(c.placed)
 	slices.SortStableFunc(byCall, func(a, b placed) int { return int(min(1, max(-1, a.op.Call-b.op.Call))) })
-	byReturn := slices.DeleteFunc(slices.Clone(c.placed), func(p placed) bool { return p.op.Outcome != Answered })
+	byReturn := slices.DeleteFunc(slices.Clone(c.placed), func(p placed) bool { return p.op.Outcome != Succeeded })
 	slices.SortStableFunc(byReturn, func(a, b placed) int { return int(min(1, max(-1, a.op.Return-b.op.Return))) })
 	var last placed // the latest in revision order among the operations that returned before p was sent
 	next := 0
@@ -199,9 +199,9 @@ func (c *checker) checkCompactions() {
 			continue
 		}
 		switch {
-		case op.Outcome == Answered:
+		case op.Outcome == Succeeded:
 			for _, k := range compacts {
-				if k.Outcome == Answered && k.Return < op.Call && rev < k.Request.Compact.Revision {
+				if k.Outcome == Succeeded && k.Return < op.Call && rev < k.Request.Compact.Revision {
 					c.violate("a revision was read that had been compacted:\n  %s\n  %s", k, op)
 					break
 				}
@@ -214,7 +214,7 @@ func (c *checker) checkCompactions() {
 			}
 		case op.Error == rpctypes.ErrGRPCFutureRev.Error():
 			for _, p := range c.placed {
-				if p.op.Outcome == Answered && p.op.Return < op.Call && p.revision() >= rev {
+				if p.op.Outcome == Succeeded && p.op.Return < op.Call && p.revision() >= rev {
 					c.violate("refused as a future revision that was past:\n  %s\n  %s", p.op, op)
 					break
 				}

@@ -14,7 +14,7 @@ func TestCheckAcceptsValidRandomHistories(t *testing.T) {
 		d := newFakeStore(t)
 		d.run(seed, 400)
 		report := mustPass(t, d.operations, d.log())
-		if report.Happened == 0 || report.Answered < 200 || report.Revisions < 100 {
+		if report.Happened == 0 || report.Succeeded < 200 || report.Revisions < 100 {
 			t.Errorf("seed %d says little: %+v", seed, report)
 		}
 	}
@@ -176,7 +176,7 @@ func TestPorcupineAloneDetectsStaleReadAndWrongResponse(t *testing.T) {
 	opinion := func(ops []*Operation) []error {
 		c := &checker{log: d.log(), operations: ops, owner: map[int64]*Operation{}, owned: map[*Operation]bool{}}
 		for _, op := range ops {
-			if op.Outcome == Answered {
+			if op.Outcome == Succeeded {
 				c.checkResponse(op)
 			}
 		}

@@ -39,7 +39,7 @@ type LeaseCall struct {
 
 func (l *LeaseCall) String() string {
 	where := fmt.Sprintf("client %d on %s, %.3f ms", l.Client, l.Member, float64(l.Call)/1e6)
-	if l.Outcome == Answered {
+	if l.Outcome == Succeeded {
 		return fmt.Sprintf("[%s to %.3f ms] %s of lease %d -> %d s, revision %d", where, float64(l.Return)/1e6, l.Kind, l.ID, l.TTL, l.Revision)
 	}
 	return fmt.Sprintf("[%s] %s of lease %d -> %s", where, l.Kind, l.ID, l.Error)
@@ -125,11 +125,11 @@ func (c *checker) leaseEnds() (ends []*Operation) {
 		of.calls = append(of.calls, l)
 		until := l.Call + l.TTL*int64(time.Second)
 		switch {
-		case l.Kind != Revoke && l.Outcome == Answered && l.TTL > 0 && until > of.aliveUntil:
+		case l.Kind != Revoke && l.Outcome == Succeeded && l.TTL > 0 && until > of.aliveUntil:
 			of.aliveUntil, of.by = until, l
 		case l.Kind == Revoke && l.Outcome != Refused:
 			of.revoked = min(of.revoked, l.Call)
-			if l.Outcome == Answered && (of.ended == nil || l.Return < of.ended.Return) {
+			if l.Outcome == Succeeded && (of.ended == nil || l.Return < of.ended.Return) {
 				of.ended = l
 			}
 		}
@@ -166,7 +166,7 @@ func (c *checker) checkLeases() {
 			dead[id] = of.ended.Revision
 		}
 		for _, l := range of.calls {
-			if l.Kind == KeepAlive && l.Outcome == Answered && l.TTL > 0 && l.Call > of.ended.Return {
+			if l.Kind == KeepAlive && l.Outcome == Succeeded && l.TTL > 0 && l.Call > of.ended.Return {
 				c.violate("a revoked lease was kept alive:\n  %s\n  %s", of.ended, l)
 			}
 		}

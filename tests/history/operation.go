@@ -13,8 +13,8 @@ import (
 type Outcome int
 
 const (
-	// Answered means that the request succeeded.
-	Answered Outcome = iota
+	// Succeeded means that the request succeeded.
+	Succeeded Outcome = iota
 	// Refused means that the request failed and had no effect.
 	Refused
 	// Unknown means that the request failed, but may take effect at any time after it was sent.
@@ -183,7 +183,7 @@ func (o *Operation) String() string {
 	where := fmt.Sprintf("client %d on %s, %.3f ms", o.Client, o.Member, float64(o.Call)/1e6)
 	kind := strings.TrimPrefix(fmt.Sprintf("%T", o.Request.message()), "*etcdserverpb.")
 	switch o.Outcome {
-	case Answered:
+	case Succeeded:
 		return fmt.Sprintf("[%s to %.3f ms] %s{%s} -> {%s}", where, float64(o.Return)/1e6, kind, short(o.Request.message()), short(o.Response.message()))
 	case Refused:
 		return fmt.Sprintf("[%s] %s{%s} -> refused: %s", where, kind, short(o.Request.message()), o.Error)
@@ -206,7 +206,7 @@ func Part(r Request) *pb.RequestOp {
 
 // Revision returns the revision in the response header, or 0 if the request failed.
 func (o *Operation) Revision() int64 {
-	if o.Outcome != Answered {
+	if o.Outcome != Succeeded {
 		return 0
 	}
 	return o.Response.revision()

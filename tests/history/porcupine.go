@@ -44,7 +44,7 @@ var model = porcupine.Model{
 			return false, state
 		}
 		want, events := s.Apply(in.op.Request, max(in.rev, s.Revision+1))
-		if in.op.Outcome == Answered && !proto.Equal(withoutHeaders(want), withoutHeaders(in.op.Response)) || (len(events) > 0) != (in.rev > 0) {
+		if in.op.Outcome == Succeeded && !proto.Equal(withoutHeaders(want), withoutHeaders(in.op.Response)) || (len(events) > 0) != (in.rev > 0) {
 			return false, state
 		}
 		if in.rev == 0 {

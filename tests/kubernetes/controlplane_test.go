@@ -52,7 +52,7 @@ func initControlPlane(t *testing.T) *controlPlane {
 func (p *controlPlane) configure(m *cluster.Member, state string) {
 	flags := []string{
 		"--initial-cluster=" + testcluster.InitialCluster(p.Members...), "--initial-cluster-state=" + state,
-		"--listen-metrics-urls=http://" + loopback.Address(p.t),
+		"--listen-metrics-urls=http://" + loopback.LoopbackAddress(p.t),
 	}
 	pki := p.t.TempDir()
 	for name, prefix := range map[string]string{"server": "--", "peer": "--peer-"} {

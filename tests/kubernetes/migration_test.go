@@ -36,7 +36,7 @@ func newMove(ctx context.Context, t *testing.T) *move {
 	next := testcluster.Start(t, cluster.Options{})
 	require.NoError(t, next.Members[0].WaitLog(ctx, "level has risen"))
 	m.sides = []string{"--from", old.Endpoints()[0], "--endpoints", next.Endpoints()[0]}
-	m.URL = "http://" + loopback.Address(t)
+	m.URL = "http://" + loopback.LoopbackAddress(t)
 	between, err := cluster.StartProcess(cluster.ProcessOptions{
 		Path: kvd, Args: []string{"proxy", "--from", old.Endpoints()[0], "--to", next.Endpoints()[0], "--listen-client-urls", m.URL},
 	})

@@ -31,7 +31,8 @@ func operations(opts *cluster.Options) func(context.Context) error {
 	flag.IntVar(&plan.Restarts, "restarts", 1, "number of rolling restarts")
 	flag.DurationVar(&plan.Quiet, "quiet", 20*time.Second, "how long the load runs alone, before and after")
 	return func(ctx context.Context) error {
-		if plan.Kvctl = *kvctl; *etcd != "" {
+		plan.Kvctl = *kvctl
+		if *etcd != "" {
 			opts.Binary, plan = *etcd, steady.Plan{Writers: plan.Writers, Restarts: plan.Restarts, Quiet: plan.Quiet, Log: logf}
 		}
 		var figures []steady.Figures

@@ -48,7 +48,8 @@ func (l *podLedger) observe(kv *mvccpb.KeyValue) {
 	v := versionOf(kv.ModRevision, kv.Key, kv.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.watched = append(l.watched, v); kv.Version == 1 {
+	l.watched = append(l.watched, v)
+	if kv.Version == 1 {
 		l.created = append(l.created, kv.ModRevision)
 	}
 }
@@ -75,10 +76,12 @@ func (l *podLedger) list(ctx context.Context, cli *clientv3.Client) error {
 	for key, more := pods.Prefix, true; more; {
 		limited, cancel := context.WithTimeout(ctx, podTimeout)
 		page, err := cli.Get(limited, key, clientv3.WithRange(clientv3.GetPrefixRangeEnd(pods.Prefix)), clientv3.WithLimit(500), clientv3.WithRev(revision))
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return fmt.Errorf("listing from %q: %w", key, err)
 		}
-		if more = page.More; revision == 0 {
+		more = page.More
+		if revision == 0 {
 			revision = page.Header.Revision
 		}
 		for _, kv := range page.Kvs {
@@ -119,7 +122,8 @@ func (l *podLedger) verify() error {
 	defer l.mu.Unlock()
 	watched := make(map[podVersion]bool, len(l.watched))
 	for i, v := range l.watched {
-		if watched[v] = true; i > 0 && v.revision <= l.watched[i-1].revision {
+		watched[v] = true
+		if i > 0 && v.revision <= l.watched[i-1].revision {
 			return fmt.Errorf("the watch got revision %d after %d", v.revision, l.watched[i-1].revision)
 		}
 	}

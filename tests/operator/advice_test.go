@@ -54,7 +54,7 @@ func (g *game) checkHealthy() error {
 }
 
 func (g *game) safeToStop(command string) error {
-	out, code := g.desk.ask(g.ctx, command)
+	out, code := g.desk.query(g.ctx, command)
 	if code == 0 {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (g *game) await(what string, cond func() error) error {
 // insist repeats a shell command until it succeeds.
 func (g *game) insist(command string) error {
 	return g.await("$ "+command, func() error {
-		out, code := g.desk.ask(g.ctx, command)
+		out, code := g.desk.query(g.ctx, command)
 		if code != 0 {
 			return fmt.Errorf("exit code %d: %s", code, brief(out))
 		}
@@ -158,11 +158,11 @@ func (g *game) member(s *kvdpb.StatusResponse, id uint64) *cluster.Member {
 // bringBack follows the advice for a member that is down: it restarts the member or, if its disk is
 // lost, removes the member and lets it rejoin.
 func (g *game) bringBack(m *cluster.Member, p *kvdpb.Problem) error {
-	seat := g.seats[m]
+	memberRecord := g.records[m]
 	switch {
-	case m.Running() || !seat.taken:
+	case m.Running() || !memberRecord.taken:
 		return nil // it is starting, or its machine stands still
-	case !seat.wiped:
+	case !memberRecord.wiped:
 		g.note("! %s: %s\n%13s%s starts", p.What, p.Advice, "", m.Name)
 		return g.start(m)
 	case p.Command == "":
@@ -172,7 +172,7 @@ func (g *game) bringBack(m *cluster.Member, p *kvdpb.Problem) error {
 	if err := g.desk.try(g.ctx, p.Command); err != nil {
 		return nil // refused: something else has to be done first
 	}
-	seat.taken, seat.wiped = false, false
+	memberRecord.taken, memberRecord.wiped = false, false
 	return g.admit(m, g.seed%2 == 0)
 }
 
@@ -188,7 +188,7 @@ func (g *game) startJoining(p *kvdpb.Problem) error {
 			continue
 		}
 		g.note("! %s: %s\n%13s%s starts, with another list of members", p.What, p.Advice, "", m.Name)
-		g.seats[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...), "--initial-cluster-state=existing"}
+		g.records[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...), "--initial-cluster-state=existing"}
 		if err := g.start(m); err != nil {
 			return err
 		}

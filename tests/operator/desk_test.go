@@ -35,8 +35,8 @@ func newDesk(dir, kvctl string) *desk {
 	return &desk{dir: dir, exports: []string{"PATH=" + filepath.Dir(kvctl) + ":" + os.Getenv("PATH"), "HOME=" + dir}}
 }
 
-// ask runs a command without logging it, and returns its output and exit code.
-func (d *desk) ask(ctx context.Context, command string) (out string, code int) {
+// query runs a command without logging it, and returns its output and exit code.
+func (d *desk) query(ctx context.Context, command string) (out string, code int) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", command)
@@ -55,7 +55,7 @@ func (d *desk) ask(ctx context.Context, command string) (out string, code int) {
 // try runs a command and logs its result.
 func (d *desk) try(ctx context.Context, command string) error {
 	began := time.Now()
-	out, code := d.ask(ctx, command)
+	out, code := d.query(ctx, command)
 	d.note("$ %s\n%13s-> %d after %v: %s", command, "", code, time.Since(began).Round(10*time.Millisecond), brief(out))
 	if code != 0 {
 		return fmt.Errorf("%s: exit code %d: %s", command, code, out)
@@ -65,7 +65,7 @@ func (d *desk) try(ctx context.Context, command string) error {
 
 // status returns the result of kvctl status, or nil if the status is unknown.
 func (d *desk) status(ctx context.Context) (s *kvdpb.StatusResponse, code int, said string) {
-	out, code := d.ask(ctx, "kvctl status -w json")
+	out, code := d.query(ctx, "kvctl status -w json")
 	s = &kvdpb.StatusResponse{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal([]byte(out), s); err != nil {
 		return nil, code, brief(out)
@@ -79,7 +79,7 @@ func (d *desk) status(ctx context.Context) (s *kvdpb.StatusResponse, code int, s
 
 // shards returns the result of kvctl shard list.
 func (d *desk) shards(ctx context.Context) (all []cluster.Shard, err error) {
-	out, code := d.ask(ctx, "kvctl shard list -w json")
+	out, code := d.query(ctx, "kvctl shard list -w json")
 	if err := json.Unmarshal([]byte(out), &all); err != nil || code != 0 {
 		return nil, fmt.Errorf("exit code %d: %s", code, brief(out))
 	}
@@ -88,7 +88,7 @@ func (d *desk) shards(ctx context.Context) (all []cluster.Shard, err error) {
 
 // tenants returns the result of kvctl tenant list, including deleted tenants.
 func (d *desk) tenants(ctx context.Context) ([]*kvdpb.TenantStatus, error) {
-	out, code := d.ask(ctx, "kvctl tenant list --deleted -w json")
+	out, code := d.query(ctx, "kvctl tenant list --deleted -w json")
 	list := &kvdpb.TenantListResponse{}
 	if err := protojson.Unmarshal([]byte(out), list); err != nil || code != 0 {
 		return nil, fmt.Errorf("exit code %d: %s", code, brief(out))

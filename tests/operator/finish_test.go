@@ -60,7 +60,7 @@ func (g *game) settleTenants() error {
 			}
 		}
 	}
-	unsettled := func(seat *kvdpb.SeatStatus) bool { return seat.State != kvdpb.Seat_SEATED }
+	unsettled := func(memberRecord *kvdpb.SeatStatus) bool { return memberRecord.State != kvdpb.Seat_SEATED }
 	// A tenant's number of members (seats) depends on how many hosts the cluster had earlier.
 	low, high := least, len(g.taken())
 	if high == most {
@@ -129,7 +129,7 @@ func (g *game) compareRestored(c *cluster.Cluster, file string, loaded int) erro
 		return err
 	}
 	defer cli.Close()
-	out, code := g.desk.ask(g.ctx, "kvctl snapshot status -w json "+filepath.Base(file))
+	out, code := g.desk.query(g.ctx, "kvctl snapshot status -w json "+filepath.Base(file))
 	var saved struct {
 		Revision int64 `json:"revision"`
 	}

@@ -58,7 +58,7 @@ func (g *game) accompany(t *tenant, seed uint64) error {
 	}
 	config := clientv3.Config{TLS: secure, DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 5 * time.Second, Logger: zap.NewNop()}
 	for _, m := range g.cluster.Members {
-		address := fmt.Sprint("127.0.0.1:", g.seats[m].ports[t.place-1].Number)
+		address := fmt.Sprint("127.0.0.1:", g.records[m].ports[t.place-1].Number)
 		config.Endpoints, hosts[address] = append(config.Endpoints, scheme+address), m.Name
 	}
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
@@ -66,7 +66,7 @@ func (g *game) accompany(t *tenant, seed uint64) error {
 		if err != nil || t.anywhere {
 			return conn, err
 		}
-		if err := g.seated(ctx, t.place, hosts[address]); err != nil {
+		if err := g.hasTenantMember(ctx, t.place, hosts[address]); err != nil {
 			return nil, errors.Join(err, conn.Close())
 		}
 		return conn, nil
@@ -87,12 +87,12 @@ func (g *game) accompany(t *tenant, seed uint64) error {
 	return err
 }
 
-// seated returns an error unless a host has, and will keep, a member of the tenant with that port.
-func (g *game) seated(ctx context.Context, place uint32, host string) error {
+// hasTenantMember returns an error unless a host has, and will keep, a member of the tenant with that port.
+func (g *game) hasTenantMember(ctx context.Context, place uint32, host string) error {
 	list, err := kvdpb.NewTenantAdminClient(g.conns[0].ActiveConnection()).List(ctx, &kvdpb.TenantListRequest{})
 	for _, s := range list.GetTenants() {
-		if s.Tenant.Port == place && slices.ContainsFunc(s.Seats, func(seat *kvdpb.SeatStatus) bool {
-			return seat.HostName == host && seat.State == kvdpb.Seat_SEATED
+		if s.Tenant.Port == place && slices.ContainsFunc(s.Seats, func(memberRecord *kvdpb.SeatStatus) bool {
+			return memberRecord.HostName == host && memberRecord.State == kvdpb.Seat_SEATED
 		}) {
 			return nil
 		}

@@ -49,7 +49,7 @@ type game struct {
 	upgrades bool
 
 	cluster *cluster.Cluster
-	seats   map[*cluster.Member]*seat
+	records map[*cluster.Member]*memberRecord
 	certs   *cluster.Certs // nil without TLS
 	disk    *cluster.Disk  // the first member's own; nil where it has none
 	desk    *desk
@@ -76,8 +76,8 @@ type game struct {
 	}
 }
 
-// seat is the operator's record of a member.
-type seat struct {
+// memberRecord is the operator's record of a member.
+type memberRecord struct {
 	// taken is set if the member was added to the cluster.
 	taken bool
 	// wiped is set if the member has lost its data directory.
@@ -92,7 +92,7 @@ func name(seed uint64) string { return fmt.Sprint("Seed", seed) }
 // newGame chooses the round's parameters from the seed.
 func newGame(t *testing.T, seed uint64, kvd, kvctl string) *game {
 	g := &game{t: t, ctx: t.Context(), seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), kvd: kvd, faults: *faultsFlag,
-		seats: map[*cluster.Member]*seat{}, advised: map[string]time.Time{}, began: time.Now()}
+		records: map[*cluster.Member]*memberRecord{}, advised: map[string]time.Time{}, began: time.Now()}
 	g.mu.ends, g.mu.outdated = map[int]bool{}, map[*cluster.Member]bool{}
 	if two := g.rng.IntN(4) == 0; g.faults == 0 {
 		g.faults = 1
@@ -129,7 +129,7 @@ func (g *game) note(format string, args ...any) {
 
 // taken returns the members that were added to the cluster.
 func (g *game) taken() []*cluster.Member {
-	return slices.DeleteFunc(slices.Clone(g.cluster.Members), func(m *cluster.Member) bool { return !g.seats[m].taken })
+	return slices.DeleteFunc(slices.Clone(g.cluster.Members), func(m *cluster.Member) bool { return !g.records[m].taken })
 }
 
 // play runs the round. The returned error lists every violated guarantee, and the directory in
@@ -219,14 +219,14 @@ func (g *game) lay() error {
 		}
 	}
 	for i, m := range c.Members {
-		ports, err := loopback.ReserveRow(maxTenants)
+		ports, err := loopback.ReservePorts(maxTenants)
 		if err != nil {
 			return err
 		}
-		g.seats[m] = &seat{taken: i < least, ports: ports}
+		g.records[m] = &memberRecord{taken: i < least, ports: ports}
 	}
 	for _, m := range g.taken() {
-		g.seats[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...)}
+		g.records[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...)}
 	}
 	if g.rng.IntN(2) == 0 && *cargoFlag < 200 { // its disk is small
 		if g.disk, err = cluster.NewDisk(g.t.TempDir()); err != nil {
@@ -257,9 +257,9 @@ func (g *game) connect() error {
 
 // start starts a member and records an unexpected exit.
 func (g *game) start(m *cluster.Member) error {
-	seat := g.seats[m]
-	ports := fmt.Sprintf("--tenant-ports=%d-%d", seat.ports[0].Number, seat.ports[maxTenants-1].Number)
-	m.SetArgs(append(slices.Clip(seat.args), ports, "--tenant-allow-host-access")...)
+	memberRecord := g.records[m]
+	ports := fmt.Sprintf("--tenant-ports=%d-%d", memberRecord.ports[0].Number, memberRecord.ports[maxTenants-1].Number)
+	m.SetArgs(append(slices.Clip(memberRecord.args), ports, "--tenant-allow-host-access")...)
 	if err := m.Start(); err != nil {
 		return err
 	}
@@ -304,8 +304,8 @@ func (g *game) close() {
 		}
 		assert.NoError(g.t, g.cluster.Close())
 	}
-	for _, seat := range g.seats {
-		for _, port := range seat.ports {
+	for _, memberRecord := range g.records {
+		for _, port := range memberRecord.ports {
 			port.Release()
 		}
 	}

@@ -139,7 +139,7 @@ func (g *game) miss(m *cluster.Member) error {
 
 // add adds a member, with kvctl or with --join.
 func (g *game) add(rng *rand.Rand) error {
-	i := slices.IndexFunc(g.cluster.Members, func(m *cluster.Member) bool { return !g.seats[m].taken })
+	i := slices.IndexFunc(g.cluster.Members, func(m *cluster.Member) bool { return !g.records[m].taken })
 	if i < 0 {
 		g.note("there are %d members", most)
 		return nil
@@ -154,21 +154,21 @@ func (g *game) admit(m *cluster.Member, bySelf bool) error {
 	if err := os.RemoveAll(m.DataDir); err != nil {
 		return err
 	}
-	seat := g.seats[m]
+	memberRecord := g.records[m]
 	if bySelf {
 		var urls []string
 		for _, other := range others {
 			urls = append(urls, other.PeerURL)
 		}
-		seat.args = []string{"--join=" + strings.Join(urls, ","), "--initial-cluster=" + testcluster.InitialCluster(others...)}
+		memberRecord.args = []string{"--join=" + strings.Join(urls, ","), "--initial-cluster=" + testcluster.InitialCluster(others...)}
 	} else {
 		if err := g.insist(fmt.Sprintf("kvctl member add %s --peer-urls=%s", m.Name, m.PeerURL)); err != nil {
 			return err
 		}
-		seat.args = []string{"--initial-cluster=" + testcluster.InitialCluster(append(others, m)...), "--initial-cluster-state=existing"}
+		memberRecord.args = []string{"--initial-cluster=" + testcluster.InitialCluster(append(others, m)...), "--initial-cluster-state=existing"}
 	}
 	g.note("%s starts with an empty directory, by itself %t", m.Name, bySelf)
-	seat.taken, seat.wiped = true, false
+	memberRecord.taken, memberRecord.wiped = true, false
 	if err := g.start(m); err != nil || !bySelf {
 		return err
 	}
@@ -194,7 +194,7 @@ func (g *game) remove(rng *rand.Rand) error {
 	if err := g.insist("kvctl member remove " + m.Name); err != nil {
 		return err
 	}
-	g.seats[m].taken = false
+	g.records[m].taken = false
 	if rng.IntN(2) == 0 {
 		return g.stop(m)
 	}

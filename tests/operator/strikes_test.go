@@ -52,7 +52,7 @@ func (g *game) kill(rng *rand.Rand) error {
 func (g *game) lose(rng *rand.Rand) error {
 	return g.strike(rng, func(m *cluster.Member) error {
 		g.note("%s has lost its disk", m.Name)
-		g.seats[m].wiped = true
+		g.records[m].wiped = true
 		return os.RemoveAll(m.DataDir)
 	})
 }

@@ -148,7 +148,8 @@ func (g *game) restoreTenant(rng *rand.Rand) error {
 	release := t.company.Hold()
 	err := g.replaceBySnapshot(t)
 	t.company.Strike().Over(reconnect)
-	if release(); err != nil {
+	release()
+	if err != nil {
 		return err
 	}
 	return g.insist(fmt.Sprintf("kvctl tenant purge %s --number %d", t.name, before))

@@ -109,6 +109,6 @@ func TestTenantsAvoidADiskThatAnotherProgramFills(t *testing.T) {
 	c.machines[0].disk = gigabyte * 3 / 2
 	c.settle()
 	require.Greater(t, c.measure().Disks[1].Free, c.machines[0].disk*2/5)
-	_, seat := clusterstate.SeatOn(c.addTenant(), 1)
-	require.Nil(t, seat)
+	_, tenantMember := clusterstate.TenantMemberOn(c.addTenant(), 1)
+	require.Nil(t, tenantMember)
 }

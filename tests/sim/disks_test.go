@@ -93,18 +93,18 @@ func (c *diskCluster) measure() *replication.Space {
 		}
 	}
 	for _, t := range c.tenants {
-		for _, seat := range clusterstate.Seats(t) {
-			d := s.Disks[seat.Host]
+		for _, tenantMember := range clusterstate.TenantMembers(t) {
+			d := s.Disks[tenantMember.Host]
 			d.Free -= s.Tenants[t.Number]
-			s.Disks[seat.Host] = d
+			s.Disks[tenantMember.Host] = d
 		}
 	}
 	return s
 }
 
-func (c *diskCluster) capacity() *capacity.Cluster {
+func (c *diskCluster) capacity() *capacity.Capacity {
 	v := c.view()
-	return capacity.New(capacity.Layout{Members: v.Members, Shards: v.Map.Live(), Tenants: c.tenants, Replicas: c.replicas}, c.measure())
+	return capacity.NewCapacity(capacity.Layout{Members: v.Members, Shards: v.Map.Live(), Tenants: c.tenants, Replicas: c.replicas}, c.measure())
 }
 
 // full reports whether any member has run out of space.
@@ -196,19 +196,19 @@ func (c *diskCluster) split(d *kvdpb.Descriptor) {
 	c.shardBytes[d.Shard] -= c.shardBytes[child.Shard]
 }
 
-func (c *diskCluster) seating() *seating.Plan {
+func (c *diskCluster) tenantPlan() *seating.TenantPlan {
 	var hosts []seating.Host
 	for i, m := range c.machines {
 		hosts = append(hosts, seating.Host{ID: uint64(i + 1), Zone: m.zone, Alive: true})
 	}
-	plan := seating.New(hosts, c.tenants)
+	plan := seating.NewTenantPlan(hosts, c.tenants)
 	plan.Capacity = c.capacity()
 	return plan
 }
 
 func (c *diskCluster) addTenant() *kvdpb.Tenant {
 	number := uint32(len(c.tenants) + 1)
-	c.tenants = append(c.tenants, &kvdpb.Tenant{Number: number, Seats: c.seating().Founders(number, true)})
+	c.tenants = append(c.tenants, &kvdpb.Tenant{Number: number, Seats: c.tenantPlan().InitialMembers(number, true)})
 	return c.tenants[number-1]
 }
 
@@ -217,7 +217,7 @@ func (c *diskCluster) moveTenants() {
 	for _, t := range c.tenants {
 		members.step(c.t, t)
 	}
-	for _, t := range c.seating().Decide(true) {
+	for _, t := range c.tenantPlan().Decide(true) {
 		c.tenants[t.Number-1] = t
 		c.copied += c.tenantBytes[t.Number]
 		c.decisions++
@@ -228,7 +228,8 @@ func (c *diskCluster) moveTenants() {
 func (c *diskCluster) settle() {
 	for began, changed := c.now, c.now; c.now-changed < 5*time.Minute; {
 		before := c.decisions
-		if c.step(); c.decisions > before {
+		c.step()
+		if c.decisions > before {
 			changed = c.now
 		}
 		require.Less(c.t, changed-began, 20*time.Minute, "the cluster does not settle")

@@ -58,7 +58,8 @@ func (w *World) take(step scheduler.Step) {
 	}
 	res := w.apply(step.Command)
 	err := rejection(res)
-	if core.Report(step, res, err); err != nil {
+	core.Report(step, res, err)
+	if err != nil {
 		return
 	}
 	switch c := step.Command.Command.(type) {

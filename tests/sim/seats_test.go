@@ -30,7 +30,7 @@ type tenantCluster struct {
 func (s *tenantCluster) settle(t *testing.T) {
 	for round, busy := 0, true; busy; round++ {
 		require.Less(t, round, 2000, "it does not come to rest")
-		next := seating.New(s.hosts, s.tenants).Decide(true)
+		next := seating.NewTenantPlan(s.hosts, s.tenants).Decide(true)
 		busy = len(next) > 0
 		for _, one := range next {
 			s.tenants[one.Number-1] = one
@@ -45,22 +45,24 @@ func (s *tenantCluster) settle(t *testing.T) {
 // reports whether the tenant had such a change pending.
 func (s *tenantCluster) step(t *testing.T, one *kvdpb.Tenant) bool {
 	for _, change := range [][2]kvdpb.Seat_State{{kvdpb.Seat_JOINING, kvdpb.Seat_SEATED}, {kvdpb.Seat_LEAVING, kvdpb.Seat_GONE}} {
-		i := slices.IndexFunc(one.Seats, func(seat *kvdpb.Seat) bool { return seat.State == change[0] })
+		i := slices.IndexFunc(one.Seats, func(tenantMember *kvdpb.Seat) bool { return tenantMember.State == change[0] })
 		if i < 0 {
 			continue
 		}
 		if s.rng.IntN(4) > 0 {
-			if one.Seats[i].State = change[1]; change[1] == kvdpb.Seat_SEATED {
+			one.Seats[i].State = change[1]
+			if change[1] == kvdpb.Seat_SEATED {
 				s.moves++
 			}
 		}
-		seats, staying := 0, 0
-		for _, seat := range clusterstate.Seats(one) {
-			if seats++; seat.State == kvdpb.Seat_SEATED {
+		tenantMembers, staying := 0, 0
+		for _, tenantMember := range clusterstate.TenantMembers(one) {
+			tenantMembers++
+			if tenantMember.State == kvdpb.Seat_SEATED {
 				staying++
 			}
 		}
-		if seats > seating.Seats+1 || staying < seating.Seats-1 {
+		if tenantMembers > seating.DefaultTenantMembers+1 || staying < seating.DefaultTenantMembers-1 {
 			t.Fatalf("tenant %d has the seats %v", one.Number, one.Seats)
 		}
 		return true
@@ -77,36 +79,36 @@ func (s *tenantCluster) check(t *testing.T) {
 	}
 	for _, one := range s.tenants {
 		in := map[string]bool{}
-		for _, seat := range clusterstate.Seats(one) {
-			in[zones[seat.Host]] = true
-			load[seat.Host]++
+		for _, tenantMember := range clusterstate.TenantMembers(one) {
+			in[zones[tenantMember.Host]] = true
+			load[tenantMember.Host]++
 		}
-		if len(in) != seating.Seats || in[""] {
+		if len(in) != seating.DefaultTenantMembers || in[""] {
 			t.Fatalf("tenant %d lies in the zones %v", one.Number, in)
 		}
 	}
 	// With three zones, a tenant member can only move within its zone, so compare hosts per zone.
 	byZone := map[string][]int{}
-	for host, seats := range load {
-		byZone[zones[host]] = append(byZone[zones[host]], seats)
+	for host, tenantMembers := range load {
+		byZone[zones[host]] = append(byZone[zones[host]], tenantMembers)
 	}
 	for _, counts := range byZone {
 		require.Less(t, slices.Max(counts)-slices.Min(counts), slices.Max(counts)/8, "seats by host: %v", load)
 	}
 }
 
-// TestSeatsSurviveReplacingAllHosts replaces 12 hosts in three zones one at a time, and checks the
+// TestTenantMembersSurviveReplacingAllHosts replaces 12 hosts in three zones one at a time, and checks the
 // placement of the tenant members (seats). Every second host fails before its replacement joins.
-func TestSeatsSurviveReplacingAllHosts(t *testing.T) {
+func TestTenantMembersSurviveReplacingAllHosts(t *testing.T) {
 	const hosts = 12
 	tenants := *tenantCount
 	s := &tenantCluster{rng: rand.New(rand.NewPCG(1, 1))}
 	for i := range hosts {
 		s.hosts = append(s.hosts, seating.Host{ID: uint64(i) + 1, Zone: fmt.Sprint("z", i%3), Alive: true})
 	}
-	founding := seating.New(s.hosts, nil)
+	founding := seating.NewTenantPlan(s.hosts, nil)
 	for number := range uint32(tenants) {
-		s.tenants = append(s.tenants, &kvdpb.Tenant{Number: number + 1, ClusterId: 1, Seats: founding.Founders(number+1, true)})
+		s.tenants = append(s.tenants, &kvdpb.Tenant{Number: number + 1, ClusterId: 1, Seats: founding.InitialMembers(number+1, true)})
 	}
 	s.settle(t)
 	require.Zero(t, s.moves, "they begin where they belong")
@@ -120,6 +122,6 @@ func TestSeatsSurviveReplacingAllHosts(t *testing.T) {
 		s.settle(t)
 		s.check(t)
 	}
-	t.Logf("%d moves for %d seats", s.moves, tenants*seating.Seats)
-	require.LessOrEqual(t, s.moves, 2*tenants*seating.Seats)
+	t.Logf("%d moves for %d seats", s.moves, tenants*seating.DefaultTenantMembers)
+	require.LessOrEqual(t, s.moves, 2*tenants*seating.DefaultTenantMembers)
 }

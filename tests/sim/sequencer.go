@@ -209,8 +209,8 @@ func (s *Sequencer) scheduleArrival(member int) {
 	}
 }
 
-// ask sends one message that carries the given number of requests.
-func (s *Sequencer) ask(member int, requests int64) {
+// request sends one message that carries the given number of requests.
+func (s *Sequencer) request(member int, requests int64) {
 	a := &s.requesters[member]
 	allot := int64(0)
 	for range min(requests, 64) {
@@ -263,7 +263,7 @@ func (s *Sequencer) step(step Step) StepResult {
 	s.waits, s.requests, s.messages = s.waits[:0], 0, 0
 	stats := &s.core.Stats
 	windows, renewals, parked := stats.Windows.Load(), stats.Renewals.Load(), stats.Parked.Load()
-	bytes := s.core.AskBytes + s.core.AnswerBytes
+	bytes := s.core.RequestBytes + s.core.ResponseBytes
 	r := StepResult{Step: step}
 	next := began
 	for len(s.eventQueue) > 0 && s.eventQueue[0].at <= until && s.failed == nil {
@@ -288,7 +288,7 @@ func (s *Sequencer) step(step Step) StepResult {
 	if s.messages > 0 {
 		r.Wishes = float64(s.requests) / float64(s.messages)
 		r.Parked = float64(stats.Parked.Load()-parked) / float64(s.messages)
-		r.Bytes = float64(s.core.AskBytes+s.core.AnswerBytes-bytes) / float64(s.messages)
+		r.Bytes = float64(s.core.RequestBytes+s.core.ResponseBytes-bytes) / float64(s.messages)
 	}
 	if step.Rate > 0 {
 		r.SkippedTime = float64(r.Skipped) / (step.Rate / 2)
@@ -320,7 +320,7 @@ func (s *Sequencer) handle(h sequencerEvent) {
 	case arrives:
 		if !a.inFlight && h.generation == a.generation {
 			a.before = 0
-			s.ask(h.member, 1)
+			s.request(h.member, 1)
 		}
 	case asked:
 		if h.member == 0 {
@@ -329,7 +329,7 @@ func (s *Sequencer) handle(h sequencerEvent) {
 				return
 			}
 		}
-		if err := s.core.Ask(uint64(h.member)+1, h.number, a.wants); err != nil && s.failed == nil {
+		if err := s.core.Request(uint64(h.member)+1, h.number, a.wants); err != nil && s.failed == nil {
 			s.failed = err
 		}
 	case answered:
@@ -342,7 +342,7 @@ func (s *Sequencer) handle(h sequencerEvent) {
 		s.waits = append(s.waits, flight+time.Duration(s.rng.Float64()*float64(a.before)))
 		a.inFlight, a.before = false, flight
 		if more := s.poisson(s.rate / float64(len(s.requesters)) * flight.Seconds()); more > 0 {
-			s.ask(h.member, more)
+			s.request(h.member, more)
 		} else {
 			s.scheduleArrival(h.member)
 		}

@@ -22,7 +22,7 @@ const failoverTimeout = 20 * time.Second
 // different subset of the keys, and together the subsets cover every key.
 func (r *round) serves(ctx context.Context, m *member) error {
 	var keys []int
-	for k := m.Number - 1; k < traffic.Keys; k += r.founders {
+	for k := m.Number - 1; k < traffic.Keys; k += r.initialMembers {
 		keys = append(keys, k)
 	}
 	c := r.newClient(m)
@@ -67,7 +67,7 @@ func (r *round) idle() error {
 // Before it returns true, it waits until all administrative operations have finished and the
 // cluster is healthy.
 func (r *round) toleratesOneFault() bool {
-	if r.founders < 3 {
+	if r.initialMembers < 3 {
 		return false
 	}
 	r.checkOperationsFinish()
@@ -96,7 +96,7 @@ var backupGap = regexp.MustCompile(`: the changes of revisions \d+ to \d+ cannot
 
 func (r *round) finalChecks() {
 	r.checkOperationsFinish()
-	for _, m := range r.members[r.founders:] {
+	for _, m := range r.members[r.initialMembers:] {
 		r.promote(r.members[0], m)
 	}
 	r.checkService()

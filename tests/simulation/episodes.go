@@ -36,7 +36,7 @@ func (r *round) startWorkloads() {
 // episode injects faults, heals them, and checks that the cluster recovers.
 func (r *round) episode() {
 	time.Sleep(between(r.rng, 20*time.Millisecond, 500*time.Millisecond))
-	if f := pick(r.rng, r.faults); f.spares != nil && r.rng.IntN(r.episodesPerOutage()) == 0 && r.toleratesOneFault() {
+	if f := pick(r.rng, r.faults); f.leavesServing != nil && r.rng.IntN(r.episodesPerOutage()) == 0 && r.toleratesOneFault() {
 		r.outage(f)
 	} else if r.rng.IntN(5) < len(r.aims) {
 		pick(r.rng, r.aims).play(r)

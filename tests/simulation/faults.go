@@ -18,9 +18,9 @@ type fault struct {
 	// inject applies the fault to the victim. A fault that affects a single link uses the link
 	// between victim and peer.
 	inject func(r *round, victim, peer *member)
-	// spares reports whether member m is unaffected by the fault, and so must keep serving while
+	// leavesServing reports whether member m is unaffected by the fault, and so must keep serving while
 	// this is the only active fault. The field is nil if the fault gives no such guarantee.
-	spares func(m, victim *member) bool
+	leavesServing func(m, victim *member) bool
 }
 
 func (f fault) String() string { return f.name }

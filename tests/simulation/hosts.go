@@ -41,11 +41,11 @@ type hostRound struct {
 
 func playHosts(w *whole.World, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 2))
-	p := &plan{seed: seed, founders: pick(rng, []int{3, 3, 3, 4, 5})}
+	p := &plan{seed: seed, initialMembers: pick(rng, []int{3, 3, 3, 4, 5})}
 	r := &hostRound{round: &round{plan: p, World: w, rng: rng, stop: make(chan struct{})}, zone: map[*member]string{}}
-	r.Note("seed %d: %s, %d hosts", seed, hostsScenario, p.founders)
+	r.Note("seed %d: %s, %d hosts", seed, hostsScenario, p.initialMembers)
 	r.OnExit = r.exited
-	for i := range p.founders {
+	for i := range p.initialMembers {
 		r.newHost(zones[i%len(zones)])
 	}
 	for _, m := range r.members {

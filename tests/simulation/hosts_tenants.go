@@ -27,7 +27,7 @@ func (r *hostRound) keepWriting(t *tenant) {
 // zones, and no member has moved for restTime. Every zone must have a running host.
 func (r *hostRound) checkTenantsStable() {
 	r.until(completionTimeout, "every tenant rests on three voting members in three zones", func(ctx context.Context) error {
-		before, err := r.seatedVersions(ctx)
+		before, err := r.tenantMemberVersions(ctx)
 		if err != nil {
 			return err
 		}
@@ -37,7 +37,7 @@ func (r *hostRound) checkTenantsStable() {
 				return fmt.Errorf("tenant %s: %w", t.name, err)
 			}
 		}
-		after, err := r.seatedVersions(ctx)
+		after, err := r.tenantMemberVersions(ctx)
 		if err == nil && !maps.Equal(before, after) {
 			err = fmt.Errorf("the versions of the tenants went from %v to %v", before, after)
 		}
@@ -46,9 +46,9 @@ func (r *hostRound) checkTenantsStable() {
 	r.Note("the tenants are at rest")
 }
 
-// seatedVersions returns the version of each tenant's record, by tenant name. It returns an error
+// tenantMemberVersions returns the version of each tenant's record, by tenant name. It returns an error
 // unless every tenant has exactly one serving member in each zone.
-func (r *hostRound) seatedVersions(ctx context.Context) (map[string]uint64, error) {
+func (r *hostRound) tenantMemberVersions(ctx context.Context) (map[string]uint64, error) {
 	list, err := r.anyHost().tenantAdmin().List(ctx, &kvdpb.TenantListRequest{})
 	if err != nil {
 		return nil, err
@@ -66,7 +66,8 @@ func (r *hostRound) seatedVersions(ctx context.Context) (map[string]uint64, erro
 				in = append(in, zone)
 			}
 		}
-		if slices.Sort(in); len(seats) != len(zones) || !slices.Equal(in, zones) {
+		slices.Sort(in)
+		if len(seats) != len(zones) || !slices.Equal(in, zones) {
 			return nil, fmt.Errorf("tenant %s has the members %v: %s", t.Tenant.Name, seats, t.Trouble)
 		}
 		versions[t.Tenant.Name] = t.Tenant.Version
@@ -111,7 +112,7 @@ func (r *hostRound) checkHostsStable() {
 		case len(status.Members) != len(r.members) || status.Voters != status.VotersUp:
 			return fmt.Errorf("%d members for %d hosts, %d voters, %d of them up", len(status.Members), len(r.members), status.Voters, status.VotersUp)
 		}
-		_, err = r.seatedVersions(ctx)
+		_, err = r.tenantMemberVersions(ctx)
 		return err
 	})
 }

@@ -24,11 +24,11 @@ func changeMembers(_ context.Context, o *operator) error {
 	}
 	r.changingMembers = true
 	defer func() { r.changingMembers = false }()
-	if len(r.members) == r.founders {
+	if len(r.members) == r.initialMembers {
 		r.join(o.via)
 		return nil
 	}
-	if m := r.members[r.founders]; !r.promote(o.via, m) {
+	if m := r.members[r.initialMembers]; !r.promote(o.via, m) {
 		r.remove(o.via, m)
 	}
 	return nil

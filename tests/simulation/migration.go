@@ -155,7 +155,8 @@ func (x *migration) replicate(interruptions int) {
 		})
 		x.await(c, following)
 		time.Sleep(upTo(x.rng, 1500*time.Millisecond))
-		if x.recoverClusters(); !c.ended {
+		x.recoverClusters()
+		if !c.ended {
 			x.began = true
 			x.checkSecured()
 			return
@@ -215,7 +216,8 @@ func (x *migration) abort(interruptions int) {
 	for ; ; interruptions-- {
 		c := x.run(x.dest, "abort", x.newInterruption(interruptions > 0, "", 12), migrateAbort)
 		x.await(c, nil)
-		if x.recoverClusters(); c.err == nil {
+		x.recoverClusters()
+		if c.err == nil {
 			x.checkSourceReopened(c)
 			return
 		}

@@ -127,7 +127,8 @@ func (c *migratingClient) useLock(key string, rival *migratingClient) {
 			break
 		}
 		if holds = holds || c.tryLock(key, lease.ID); holds && c.Now() < expires {
-			if c.heldUntil = expires; c.Now() < rival.heldUntil {
+			c.heldUntil = expires
+			if c.Now() < rival.heldUntil {
 				c.Fail("two clients hold %s: %s until %v, and %s until %v", key, rival.name, rival.heldUntil, c.name, expires)
 			}
 		}
@@ -143,7 +144,8 @@ func (c *migratingClient) useLock(key string, rival *migratingClient) {
 			c.Fail("lease %x of client %s was lost before it expired at %v", lease.ID, c.name, expires)
 		}
 	}
-	if c.heldUntil = 0; holds {
+	c.heldUntil = 0
+	if holds {
 		c.Counts["locks held"]++
 	}
 	_, _ = c.call(func(ctx context.Context, cli *clientv3.Client) error { // the lease expires if this fails

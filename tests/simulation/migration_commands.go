@@ -271,7 +271,8 @@ func (c *migrateCommand) due(method string) bool {
 	if at == nil || !at.counting || at.left == 0 || c != c.x.commands[len(c.x.commands)-1] {
 		return false
 	}
-	if c.calls[method]++; method == "Open" {
+	c.calls[method]++
+	if method == "Open" {
 		at.left = 0
 	} else if c.calls[method] <= maxCountedCalls {
 		at.left--

@@ -48,7 +48,7 @@ func (x *migration) prepareClusters() {
 
 func (x *migration) startDestination(members int) *round {
 	r := &round{World: x.World, rng: x.newRand(), plan: &plan{
-		founders: members, splitKeys: pick(x.rng, [][]string{nil, {"k01/1", "lock/1"}}),
+		initialMembers: members, splitKeys: pick(x.rng, [][]string{nil, {"k01/1", "lock/1"}}),
 		features: []feature{{flags: func(*member) []string { return migrationFlags }}},
 	}}
 	r.startCluster()
@@ -76,7 +76,7 @@ func (x *migration) startDestination(members int) *round {
 func (x *migration) connectAsRoot(config clientv3.Config) (*clientv3.Client, error) {
 	if x.sourceAuth || x.destAuth {
 		config.Username, config.Password = "root", "secret"
-		relogin.Use(&config)
+		relogin.UseRelogin(&config)
 	}
 	return clientv3.New(config)
 }

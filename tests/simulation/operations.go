@@ -72,7 +72,7 @@ func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 	o := &operator{round: r, rng: r.newRand()}
 	r.operating.Go(func() {
 		time.Sleep(delay)
-		for _, i := range o.rng.Perm(r.founders) {
+		for _, i := range o.rng.Perm(r.initialMembers) {
 			if o.via = r.members[i]; o.via == avoid {
 				continue
 			}
@@ -88,7 +88,8 @@ func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 				}
 				return op.run(ctx, o)
 			})
-			if r.Note("OPERATION %s returned %v", op, err); err == nil {
+			r.Note("OPERATION %s returned %v", op, err)
+			if err == nil {
 				r.Counts[op.name]++
 			}
 			return
@@ -155,7 +156,7 @@ func move(ctx context.Context, o *operator) error {
 // placeOwners transfers the ownership of each shard to a random one of its replicas, if
 // r.spreadOwners is set. Otherwise the sequencer's member owns all shards.
 func (r *round) placeOwners() {
-	if !r.spreadOwners || r.founders == 1 {
+	if !r.spreadOwners || r.initialMembers == 1 {
 		return
 	}
 	r.until(recoveryTimeout, "transferring shards", func(ctx context.Context) error {

@@ -72,11 +72,11 @@ func (o *outage) inspect() (tolerated uint32) {
 }
 
 // costsMember reports whether the fault counts as the failure of its victim, and of nothing else.
-func (f fault) costsMember() bool { return f.spares != nil && !f.spares(nil, nil) }
+func (f fault) costsMember() bool { return f.leavesServing != nil && !f.leavesServing(nil, nil) }
 
 func (o *outage) inject(f fault) *member {
 	victim := o.strike(f)
-	o.noteFault(fmt.Sprintf("the fault %s of %s", f, victim.Name), func(m *member) bool { return !f.spares(m, victim) })
+	o.noteFault(fmt.Sprintf("the fault %s of %s", f, victim.Name), func(m *member) bool { return !f.leavesServing(m, victim) })
 	return victim
 }
 

@@ -17,8 +17,8 @@ import (
 // to use. It is derived from the seed before the round starts.
 type plan struct {
 	seed uint64
-	// founders is the number of initial members. Clients connect to these.
-	founders int
+	// initialMembers is the number of initial members. Clients connect to these.
+	initialMembers int
 	// threeReplicas sets the replica count to three. By default, a cluster of five or more members
 	// has five replicas per shard.
 	threeReplicas bool
@@ -54,8 +54,8 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	for _, name := range only {
 		if size, ok := strings.CutPrefix(name, "members="); ok {
 			n, err := strconv.Atoi(size)
-			if err != nil || n < 1 || n == 2 || n > maxFounders {
-				return nil, fmt.Errorf("%q is not a cluster size; choose 1, or 3 to %d", size, maxFounders)
+			if err != nil || n < 1 || n == 2 || n > maxInitialMembers {
+				return nil, fmt.Errorf("%q is not a cluster size; choose 1, or 3 to %d", size, maxInitialMembers)
 			}
 			sizes, tenantSizes = []int{n}, slices.DeleteFunc(tenantSizes, func(size int) bool { return size != n })
 		} else if name != onlyOutages && !slices.Contains(allNames(), strings.TrimPrefix(name, "-")) {
@@ -63,7 +63,7 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		}
 	}
 	p := &plan{
-		seed: seed, founders: pick(rng, sizes), threeReplicas: rng.IntN(2) == 0,
+		seed: seed, initialMembers: pick(rng, sizes), threeReplicas: rng.IntN(2) == 0,
 		leaseReads: rng.IntN(4) == 0, spreadOwners: rng.IntN(3) > 0,
 		features: subset(rng, features, 4, only), operations: subset(rng, operations, 2, only), faults: subset(rng, faults, 4, only),
 	}
@@ -75,7 +75,7 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	if p.has(tenantFeature) {
 		// Keep the default replica count, so that every host runs a member of the tenant.
-		p.founders, p.threeReplicas = pick(rng, tenantSizes), false
+		p.initialMembers, p.threeReplicas = pick(rng, tenantSizes), false
 		// These features would configure the host cluster, not the tenant.
 		p.dropFeature(oldLevelFeature)
 		p.dropFeature("quota")
@@ -87,14 +87,14 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	// In a single-member cluster, always inject the fault that loses unsynced writes in a power
 	// loss, because no other voter has a copy of those writes. Also enable the workload that
 	// creates roles, so that a learner has changes of the cluster state to replicate.
-	if p.founders == 1 && len(only) == 0 {
+	if p.initialMembers == 1 && len(only) == 0 {
 		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
 	}
 	// p.aims holds handwritten fault sequences, each of which injects its own faults. If the filter
 	// restricts the plan to certain faults, keep only the sequences that the filter also names.
 	p.aims = slices.DeleteFunc(subset(rng, aims, 2, only), func(a aim) bool {
 		named := func(f fault) bool { return slices.Contains(only, f.name) }
-		return p.founders < 3 || slices.ContainsFunc(faults, named) && !slices.Contains(only, a.name)
+		return p.initialMembers < 3 || slices.ContainsFunc(faults, named) && !slices.Contains(only, a.name)
 	})
 	for range 1 + rng.IntN(3) {
 		p.splitKeys = append(p.splitKeys, traffic.Key(1+rng.IntN(traffic.Keys-1)))
@@ -108,11 +108,11 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 // onlyOutages is the name in a filter that sets plan.alwaysOutage.
 const onlyOutages = "outages"
 
-// maxFounders is the size of the largest cluster.
-const maxFounders = 9
+// maxInitialMembers is the size of the largest cluster.
+const maxInitialMembers = 9
 
 // large reports whether the cluster has more members than a shard has replicas by default.
-func (p *plan) large() bool { return p.founders > 5 }
+func (p *plan) large() bool { return p.initialMembers > 5 }
 
 // episodes returns how often the round injects faults and heals them. Large clusters get fewer
 // episodes, because each costs more CPU time.

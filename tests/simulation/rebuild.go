@@ -221,7 +221,8 @@ func (r *rebuildRound) toggleCrash() {
 	r.Note("FAULT %s: %s", f, victim.Name)
 	r.Counts["crashes"]++
 	r.crashedAt = r.unstoredSince(time.Now())
-	if f.inject(r.round, victim, nil); f.spares == nil || len(r.members) == 1 {
+	f.inject(r.round, victim, nil)
+	if f.leavesServing == nil || len(r.members) == 1 {
 		time.Sleep(between(r.rng, 100*time.Millisecond, 20*time.Second))
 		r.revive()
 	}

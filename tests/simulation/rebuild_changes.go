@@ -66,7 +66,8 @@ func (r *rebuildRound) writeKeys() {
 	now := s.current()
 	keys := now[keysEntry]
 	for _, key := range []string{fmt.Sprint("a", r.rng.IntN(3)), fmt.Sprint("z", r.rng.IntN(3))} {
-		if keys = editList(keys, key+"="); r.rng.IntN(4) == 0 {
+		keys = editList(keys, key+"=")
+		if r.rng.IntN(4) == 0 {
 			remove := &pb.DeleteRangeRequest{Key: []byte(key)}
 			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: remove}})
 			continue
@@ -263,7 +264,8 @@ func (r *rebuildRound) deleteTenant() {
 		return err
 	}), state{tenantPrefix + t.name: ""})
 	r.dropTenant(t)
-	if t.number = number; r.rng.IntN(2) == 0 {
+	t.number = number
+	if r.rng.IntN(2) == 0 {
 		r.deleted = append(r.deleted, t)
 	} else {
 		r.purge(t.name, number)

@@ -188,7 +188,8 @@ func (v invocation) restoreEach(ctx context.Context, b *backupclient.Backup, at 
 		if err != nil {
 			return nil, fmt.Errorf("tenant %s: %w", record.Name, err)
 		}
-		if claims[record.Name] = c; endsEarlier != "" {
+		claims[record.Name] = c
+		if endsEarlier != "" {
 			c.from = around(stored[i].End()).from
 			v.Counts["tenants whose backup ends earlier"]++
 		}
@@ -222,7 +223,7 @@ func (c *claim) restore(ctx context.Context, wanted archive.Wanted, file string)
 // cluster's snapshot file (hostFile).
 func (r *rebuildRound) startRestoredCluster() {
 	r.members, r.crashedAt = nil, time.Time{}
-	for range pick(r.rng, []int{1, r.founders}) {
+	for range pick(r.rng, []int{1, r.initialMembers}) {
 		r.members = append(r.members, r.newMember())
 	}
 	for _, m := range r.members {
@@ -272,7 +273,8 @@ func (r *rebuildRound) compareStore(what string, model *storeModel, got state, c
 	skip := append([]string{targetEntry, encryptionEntry}, c.skip...)
 	for _, id := range c.expiring {
 		entry := fmt.Sprint(leasePrefix, id)
-		if skip = append(skip, entry); model.current()[entry] != "" {
+		skip = append(skip, entry)
+		if model.current()[entry] != "" {
 			r.Fail("the rebuilt cluster differs: %s of %s was never revoked, but has a TTL of %d seconds", entry, what, substituteTTL)
 		}
 	}

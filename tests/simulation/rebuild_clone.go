@@ -70,7 +70,8 @@ func (r *rebuildRound) writeInClone(stores []*storeModel) {
 
 // discardClone ends the clone, checks that a restore asks for the timeline, and answers.
 func (r *rebuildRound) discardClone() {
-	if r.repairStorage(); r.rng.IntN(2) == 0 {
+	r.repairStorage()
+	if r.rng.IntN(2) == 0 {
 		r.writeInClone([]*storeModel{r.host}) // the clone has the newest file
 	}
 	r.Note("HEAL the clone is discarded")
@@ -85,7 +86,7 @@ func (r *rebuildRound) discardClone() {
 		return errorOf(b.Resolve(ctx, archive.Point{}))
 	}))
 	r.must("backup prefer", r.persist("backup prefer", 0, len(r.stores()), func(ctx context.Context, v invocation) error {
-		b, err := v.open(ctx, backupclient.Selection{Line: r.line})
+		b, err := v.open(ctx, backupclient.Selection{Timeline: r.line})
 		if err != nil {
 			return err
 		}

@@ -62,7 +62,8 @@ func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
 	fatal := r.rng.IntN(2) == 0
 	fault.strike = func(what string) {
 		r.Note("FAULT interruption %s; kvctl exits: %t", what, fatal)
-		if r.Counts["interruptions"]++; fatal {
+		r.Counts["interruptions"]++
+		if fatal {
 			cancel()
 		}
 	}
@@ -152,7 +153,7 @@ func (r *rebuildRound) start() {
 	}
 	req := &kvdpb.BackupChangeRequest{Target: wanted.Target, EncryptTo: &wanted.Keys, KeepDays: new(uint32(wanted.Days)), Tenants: new(true)}
 	err := r.persist("backup start", 6, 0, func(ctx context.Context, v invocation) error {
-		err := backupclient.Start(ctx, v.fleet, suggest.Host, req, v.say)
+		err := backupclient.Start(ctx, v.fleet, suggest.HostCluster, req, v.say)
 		if now := r.backupState().Settings; now != wanted && (now != old || err == nil) {
 			r.Fail("backup start has left the settings %+v; they were %+v, and should become %+v", now, old, wanted)
 		}
@@ -182,7 +183,8 @@ func (r *rebuildRound) stopBackup() (complete bool) {
 		r.Fail("backup stop has succeeded, but the backup to %s continues", s.Target)
 	}
 	r.host.set(began, state{targetEntry: ""})
-	if r.stoppedAt = began; r.warned {
+	r.stoppedAt = began
+	if r.warned {
 		r.stoppedAt = r.unstoredSince(began)
 	}
 	return !r.warned

@@ -48,11 +48,12 @@ func replaceMachines(s *spread) {
 	s.spreadOwners = s.rng.IntN(2) == 0
 	s.placeOwners()
 	stores := newReplacedStores(s.round)
-	orders := slices.DeleteFunc(slices.Clone(replacementOrders), func(o replacementOrder) bool { return s.founders < o.minMembers })
-	initial, slowest := slices.Clone(s.members), s.rng.IntN(s.founders)
-	for _, i := range s.rng.Perm(s.founders) {
+	orders := slices.DeleteFunc(slices.Clone(replacementOrders), func(o replacementOrder) bool { return s.initialMembers < o.minMembers })
+	initial, slowest := slices.Clone(s.members), s.rng.IntN(s.initialMembers)
+	for _, i := range s.rng.Perm(s.initialMembers) {
 		// Virtual time costs CPU time, so only one replacement gets the lowest bandwidth.
-		if s.Network.Bandwidth = slowBandwidth; i != slowest {
+		s.Network.Bandwidth = slowBandwidth
+		if i != slowest {
 			s.Network.Bandwidth <<= 2 + s.rng.IntN(3)
 		}
 		x, order := &replacement{controller: newController(s.round), stores: stores, old: initial[i], learner: s.rng.IntN(2) == 0}, pick(s.rng, orders)
@@ -115,7 +116,7 @@ func (x *replacement) wait() {
 	if !x.learner || x.rng.IntN(2) == 0 {
 		x.awaitCaughtUp(x.added, x.members[0])
 	}
-	if tolerated := (len(x.members) - 1) / 2; tolerated > 0 && x.rng.IntN(x.founders) == 0 {
+	if tolerated := (len(x.members) - 1) / 2; tolerated > 0 && x.rng.IntN(x.initialMembers) == 0 {
 		x.stopOthers(tolerated)
 	}
 }

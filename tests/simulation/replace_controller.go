@@ -48,7 +48,8 @@ func (c *controller) call(what string, try func(ctx context.Context, via *member
 func (c *controller) idOf(m *member) (id uint64) {
 	c.call("looking up "+m.Name, func(ctx context.Context, via *member) error {
 		entry, err := via.listed(ctx, m.PeerURL())
-		if id = entry.GetID(); err == nil && entry == nil {
+		id = entry.GetID()
+		if err == nil && entry == nil {
 			c.Fail("%s does not list %s", via.Name, m.Name)
 		}
 		return err

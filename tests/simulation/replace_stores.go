@@ -25,7 +25,7 @@ func newReplacedStores(r *round) *replacedStores {
 	i := r.rng.IntN(2)
 	large, small := s.all[i], s.all[1-i]
 	r.Note("disks of %d MiB, bulk data in %s", r.diskBytes>>20, large.name)
-	via := s.anySeat(large)
+	via := s.anyTenantMember(large)
 	r.loadBulk(large, via, between(r.rng, 4*time.Second, 12*time.Second))
 	_ = via.cli.Close()
 	s.keepWriting(large, steadyInterval, func(ctx context.Context, seat *member, n int) error {
@@ -37,16 +37,16 @@ func newReplacedStores(r *round) *replacedStores {
 	return s
 }
 
-func (s *replacedStores) anySeat(t *tenant) *member { return s.seat(t, s.anyHost()) }
+func (s *replacedStores) anyTenantMember(t *tenant) *member { return s.tenantMember(t, s.anyHost()) }
 
 // keepWriting starts a client that changes its endpoint after each failed write.
 func (s *replacedStores) keepWriting(t *tenant, interval time.Duration, write func(ctx context.Context, seat *member, n int) error) {
-	seat := s.anySeat(t)
+	seat := s.anyTenantMember(t)
 	s.steadily(interval, s.stop, func(ctx context.Context, n int) error {
 		err := write(ctx, seat, n)
 		if err != nil {
 			_ = seat.cli.Close()
-			seat = s.anySeat(t)
+			seat = s.anyTenantMember(t)
 		}
 		return err
 	})

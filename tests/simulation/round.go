@@ -79,11 +79,11 @@ type member struct {
 func (p *plan) play(w *whole.World) {
 	r := &round{plan: p, World: w, rng: rand.New(rand.NewPCG(p.seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
 	r.Note("seed %d: %d members, disks of %d MiB, three replicas %t, split keys %v, lease reads %t, spread owners %t, %s",
-		p.seed, p.founders, p.diskBytes>>20, p.threeReplicas, p.splitKeys, p.leaseReads, p.spreadOwners, strings.Join(p.names(), ","))
+		p.seed, p.initialMembers, p.diskBytes>>20, p.threeReplicas, p.splitKeys, p.leaseReads, p.spreadOwners, strings.Join(p.names(), ","))
 	r.OnExit, r.hashes = r.exited, map[int64]uint32{}
 	r.Network.Bandwidth = fastBandwidth
 	r.startCluster()
-	if r.threeReplicas && r.founders > 3 {
+	if r.threeReplicas && r.initialMembers > 3 {
 		r.setReplicas(3)
 	}
 	for _, f := range r.features {
@@ -91,7 +91,7 @@ func (p *plan) play(w *whole.World) {
 			f.setUp(r)
 		}
 	}
-	if r.founders == 1 {
+	if r.initialMembers == 1 {
 		r.join(r.members[0]) // a cluster that grows from one member starts with one voter and a learner
 		r.awaitReady("after a learner was added")
 	}
@@ -109,7 +109,7 @@ func (p *plan) play(w *whole.World) {
 		}
 	}
 	close(r.stop)
-	if r.founders == 1 && r.has("roles") && r.has("slow-disk-power-loss") {
+	if r.initialMembers == 1 && r.has("roles") && r.has("slow-disk-power-loss") {
 		r.loseUnsyncedRole()
 	}
 	r.working.Wait()
@@ -117,7 +117,7 @@ func (p *plan) play(w *whole.World) {
 }
 
 func (r *round) startCluster() {
-	for range r.founders {
+	for range r.initialMembers {
 		r.members = append(r.members, r.newMember())
 	}
 	for _, m := range r.members {
@@ -168,7 +168,7 @@ func (r *round) initialCluster() string {
 }
 
 // gateways returns the members that clients connect to, which are the initial members.
-func (r *round) gateways() []*member { return r.members[:r.founders] }
+func (r *round) gateways() []*member { return r.members[:r.initialMembers] }
 
 // member returns the member with a name, or nil.
 func (r *round) member(name string) *member {
@@ -232,7 +232,7 @@ func (r *round) newClient(m *member) *traffic.Client {
 // retry repeats try until it succeeds or the timeout has passed, and returns its last error.
 func retry(timeout time.Duration, try func(context.Context) error) error {
 	end := time.Now().Add(timeout)
-	delay := backoff.New(50*time.Millisecond, time.Second)
+	delay := backoff.NewBackoff(50*time.Millisecond, time.Second)
 	for {
 		err := within(callTimeout, try)
 		if err == nil || !time.Now().Before(end) {
@@ -283,7 +283,8 @@ func (r *round) noteShards() {
 func (r *round) awaitReady(when string) {
 	r.until(recoveryTimeout, "all members are ready "+when, func(context.Context) (err error) {
 		for _, m := range r.members {
-			if m.Start(); !m.Ready() && !m.leaving {
+			m.Start()
+			if !m.Ready() && !m.leaving {
 				err = fmt.Errorf("%s is not ready", m.Name)
 			}
 		}

@@ -115,7 +115,7 @@ var scenarios = []scenario{
 	groupScenario("group-canceled-merge", cancelMergeOfReservedShard),
 	groupScenario("group-merge", mergeReservedShard),
 	groupScenario("group-late-reservation", delayReservation),
-	groupScenario("group-deposed-owner", askDeposedOwner),
+	groupScenario("group-deposed-owner", queryDeposedOwner),
 	groupScenario("group-late-transactions", extendGroup),
 	recoverScenario,
 	replacementScenario(1),
@@ -141,7 +141,7 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	for i := range c.shards {
 		s.keys = append(s.keys, fmt.Sprintf("k%02d", i))
 	}
-	p := &plan{seed: seed, founders: c.members, splitKeys: s.keys[1:], leaseReads: c.leaseReads}
+	p := &plan{seed: seed, initialMembers: c.members, splitKeys: s.keys[1:], leaseReads: c.leaseReads}
 	s.round = &round{plan: p, World: w, rng: rand.New(rand.NewPCG(seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
 	s.OnExit = s.exited
 	if c.smallDisks {

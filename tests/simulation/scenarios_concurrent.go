@@ -47,7 +47,8 @@ func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64
 					began := s.Now()
 					// Ignore each client's first 8 requests, during which the shard owner is still
 					// measuring its round-trip times.
-					if err = timed(); n >= 8 {
+					err = timed()
+					if n >= 8 {
 						took = append(took, s.Now()-began)
 					}
 					return err
@@ -58,7 +59,8 @@ func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64
 	clients.Wait()
 	slices.Sort(took)
 	got := float64(took[len(took)/2]) / float64(unit)
-	if s.Note("concurrent %s take %.2f times %v", l.name, got, unit); got > limit {
+	s.Note("concurrent %s take %.2f times %v", l.name, got, unit)
+	if got > limit {
 		s.Fail("concurrent %s take %.2f times %v, and the limit is %.2f", l.name, got, unit, limit)
 	}
 }

@@ -213,9 +213,9 @@ func delayReservation(g groupCluster) {
 	time.Sleep(stallTime + inquiryTime)
 }
 
-// askDeposedOwner lets two shards commit a group without its coordinator, and kills their owner.
+// queryDeposedOwner lets two shards commit a group without its coordinator, and kills their owner.
 // The coordinator then reaches only a former owner that does not know that it was replaced.
-func askDeposedOwner(g groupCluster) {
+func queryDeposedOwner(g groupCluster) {
 	stallRaft(g.round, g.right, nil)
 	g.right.Pause()
 	g.write(g.coordinator, rightKey)

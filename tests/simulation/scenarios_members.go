@@ -189,7 +189,8 @@ func loseQuorum(s *spread) {
 	if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k1")}); err == nil {
 		s.Fail("a put succeeded without quorum")
 	}
-	if requests.Wait(); ctx.Err() != nil {
+	requests.Wait()
+	if ctx.Err() != nil {
 		s.Fail("requests without quorum did not fail within %v", recoveryTimeout)
 	}
 	s.checkProbeFails(alone, "/health")

@@ -20,7 +20,7 @@ func stopDuringPromotion(s *spread) {
 	s.join(via)
 	s.awaitReady("after a learner was added")
 	s.eventually("the cluster is healthy", s.healthy)
-	learner, down := s.members[s.founders], pick(s.rng, s.others(via)[:s.founders-1])
+	learner, down := s.members[s.initialMembers], pick(s.rng, s.others(via)[:s.initialMembers-1])
 	learner.cli = s.connect(learner.ClientURL(), "")
 	s.Note("FAULT power-loss: %s", down.Name)
 	down.PowerOff()

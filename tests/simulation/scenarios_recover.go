@@ -46,7 +46,8 @@ func recoverFromLoss(s *spread) {
 	close(d.stop)
 	d.working.Wait()
 	d.operating.Wait()
-	if d.recover(); !d.recovered {
+	d.recover()
+	if !d.recovered {
 		d.Counts["losses that kept quorum"]++
 	}
 	for _, w := range d.stores {
@@ -58,9 +59,9 @@ func recoverFromLoss(s *spread) {
 }
 
 func (d *disaster) build() {
-	d.founders, d.spreadOwners = 3+d.rng.IntN(7), d.rng.IntN(3) > 0
+	d.initialMembers, d.spreadOwners = 3+d.rng.IntN(7), d.rng.IntN(3) > 0
 	d.splitKeys = []string{traffic.Key(traffic.Keys / 3), traffic.Key(2 * traffic.Keys / 3)}
-	for range d.founders {
+	for range d.initialMembers {
 		d.members = append(d.members, d.newMember())
 	}
 	for _, m := range d.members {
@@ -68,7 +69,7 @@ func (d *disaster) build() {
 	}
 	d.awaitReady("at the start")
 	d.reconnect((*member).ClientURL, "")
-	if d.founders >= 5 && d.rng.IntN(3) > 0 {
+	if d.initialMembers >= 5 && d.rng.IntN(3) > 0 {
 		d.setReplicas(3)
 	}
 	d.placeOwners()
@@ -100,7 +101,7 @@ func (d *disaster) openTenants() {
 func (d *disaster) destroy() {
 	order := slices.Clone(d.members)
 	d.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	n := 1 + d.rng.IntN(d.founders-1)
+	n := 1 + d.rng.IntN(d.initialMembers-1)
 	d.lost, d.survivors = order[:n:n], order[n:]
 	reshapes := slices.DeleteFunc(slices.Clone(operations), func(o operation) bool {
 		return !slices.Contains([]string{"split", "merge", "move", "rebuild"}, o.name)
@@ -132,13 +133,15 @@ func (d *disaster) destroy() {
 	time.Sleep(between(d.rng, time.Millisecond, time.Second))
 	for _, m := range d.lost {
 		d.Note("FAULT %s is lost", m.Name)
-		if m.PowerOff(); d.rng.IntN(3) == 0 {
+		m.PowerOff()
+		if d.rng.IntN(3) == 0 {
 			time.Sleep(between(d.rng, time.Millisecond, 100*time.Millisecond))
 		}
 	}
 	for _, m := range d.survivors {
 		d.setLinks(m, d.lost, cut, cut) // what is still in flight is lost
-		if d.setLinks(m, d.survivors, whole.Link{}, whole.Link{}); d.rng.IntN(4) == 0 {
+		d.setLinks(m, d.survivors, whole.Link{}, whole.Link{})
+		if d.rng.IntN(4) == 0 {
 			d.restart(m)
 		}
 	}
@@ -179,7 +182,8 @@ func (d *disaster) recover() {
 	d.until(completionTimeout, "the recovery", func(context.Context) error {
 		return within(completionTimeout, func(ctx context.Context) error {
 			plan, err := recoveryclient.Recover(ctx, pick(d.rng, d.survivors).recovery(), d.request(d.lost), func(*kvdpb.RecoverResponse) {})
-			if d.Note("the recovery returned %v, %v", plan, err); err == nil {
+			d.Note("the recovery returned %v, %v", plan, err)
+			if err == nil {
 				d.plans, d.recovered = append(d.plans, plan), true
 			} else if status.Code(err) == codes.FailedPrecondition && strings.Contains(err.Error(), "nothing to recover") {
 				return nil

@@ -49,7 +49,8 @@ func forceFromLaggingImage(s *spread) {
 		}
 	}
 	v.restore(complete, s.members...)
-	if v.forceNewCluster(survivor, complete.value); advised != 0 {
+	v.forceNewCluster(survivor, complete.value)
+	if advised != 0 {
 		s.Fail("the log advises revision %d although no transaction is partial", advised)
 	}
 

@@ -59,9 +59,9 @@ func TestRandomPlansCoverAllClusterSizes(t *testing.T) {
 	for seed := range uint64(300) {
 		p, err := newPlan(seed, nil)
 		require.NoError(t, err)
-		sizes[p.founders] = true
+		sizes[p.initialMembers] = true
 	}
-	require.Equal(t, []int{1, 3, 4, 5, 6, 7, 8, maxFounders}, slices.Sorted(maps.Keys(sizes)))
+	require.Equal(t, []int{1, 3, 4, 5, 6, 7, 8, maxInitialMembers}, slices.Sorted(maps.Keys(sizes)))
 }
 
 func TestSimulationPlanCanBeRestrictedToNamedFaultsAndFeatures(t *testing.T) {
@@ -70,7 +70,7 @@ func TestSimulationPlanCanBeRestrictedToNamedFaultsAndFeatures(t *testing.T) {
 	require.Equal(t, []string{"tenant", "merge", "pause"}, p.names())
 	p, err = newPlan(1, []string{"members=8", "tenant"})
 	require.NoError(t, err)
-	require.Equal(t, 8, p.founders)
+	require.Equal(t, 8, p.initialMembers)
 	require.False(t, p.has(tenantFeature), "not every host would run a member of the tenant")
 	_, err = newPlan(1, []string{"members=10"})
 	require.ErrorContains(t, err, `"10" is not a cluster size`)

@@ -54,13 +54,13 @@ func (r *round) createTenant(name string) *tenant {
 
 // visit connects to the tenant's port on the given host, and calls do with that connection.
 func (r *round) visit(t *tenant, host *member, do func(seat *member) error) error {
-	seat := r.seat(t, host)
+	seat := r.tenantMember(t, host)
 	defer seat.cli.Close()
 	return do(seat)
 }
 
-// seat returns the host with a new client for the tenant's port. The caller must close that client.
-func (r *round) seat(t *tenant, host *member) *member {
+// tenantMember returns the host with a new client for the tenant's port. The caller must close that client.
+func (r *round) tenantMember(t *tenant, host *member) *member {
 	return &member{Machine: host.Machine, cli: r.connect(host.URL(t.port), "")}
 }
 
@@ -81,7 +81,8 @@ func (r *round) checkKeys(ctx context.Context, t *tenant, seat *member) error {
 	}
 	stored := map[string]string{}
 	for _, kv := range all.Kvs {
-		if stored[string(kv.Key)] = string(kv.Value); !strings.HasPrefix(string(kv.Value), t.name) {
+		stored[string(kv.Key)] = string(kv.Value)
+		if !strings.HasPrefix(string(kv.Value), t.name) {
 			r.Fail("tenant %s has the key %s of tenant %.8q", t.name, kv.Key, kv.Value)
 		}
 	}

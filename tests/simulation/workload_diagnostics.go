@@ -30,8 +30,8 @@ var diagnoses = []func(ctx context.Context, r *round, m *member) error{
 	},
 	func(ctx context.Context, r *round, m *member) error {
 		watches, err := m.admin().Watches(ctx, &kvdpb.WatchesRequest{})
-		if err == nil && watches.Total < uint64(r.founders) {
-			err = fmt.Errorf("%d watches are listed, and each of %d members has one", watches.Total, r.founders)
+		if err == nil && watches.Total < uint64(r.initialMembers) {
+			err = fmt.Errorf("%d watches are listed, and each of %d members has one", watches.Total, r.initialMembers)
 		}
 		return err
 	},

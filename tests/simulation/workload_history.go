@@ -89,7 +89,8 @@ func (r *round) readVersions(ctx context.Context, m *member, rng *rand.Rand) err
 	var got, want []string
 	oldest := page.Oldest + 1
 	for _, v := range page.Versions {
-		if seen = max(seen, v.Moment.Revision); page.Next != 0 || v.Moment.Revision < oldest {
+		seen = max(seen, v.Moment.Revision)
+		if page.Next != 0 || v.Moment.Revision < oldest {
 			oldest = v.Moment.Revision
 		}
 		got = append(got, fmt.Sprintf("%d:%s", v.Moment.Revision, v.Value))

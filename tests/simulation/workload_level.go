@@ -47,7 +47,8 @@ func raiseLevel(r *round, via *member) {
 			_, err := via.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "raise-level", Value: "on"})
 			return err
 		})
-		if r.Note("OPERATION raise-level returned %v", err); err == nil {
+		r.Note("OPERATION raise-level returned %v", err)
+		if err == nil {
 			r.Counts[count] = 1
 		}
 	})

@@ -85,7 +85,7 @@ func (r *round) restoreBackup(revision int64) {
 		if err != nil {
 			return err
 		}
-		lines, err := archive.Lines(ctx, files)
+		lines, err := archive.Timelines(ctx, files)
 		if err != nil {
 			return err
 		}
@@ -119,7 +119,8 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 	}
 	m.Start()
 	defer m.Kill()
-	if m.cli = r.connect(m.ClientURL(), ""); r.has("auth") {
+	m.cli = r.connect(m.ClientURL(), "")
+	if r.has("auth") {
 		token := r.logIn(m, "root")
 		_ = m.cli.Close()
 		m.cli = r.connect(m.ClientURL(), token)

@@ -75,7 +75,7 @@ func (c *Company) checkLatencies(v *Verdict) error {
 		}
 		v.Longest = max(v.Longest, wait)
 		switch {
-		case from == call && op.Outcome != history.Answered && !isAnswer(op.Error):
+		case from == call && op.Outcome != history.Succeeded && !isAnswer(op.Error):
 			errs = append(errs, fmt.Errorf("a request failed, and nothing had happened that was not planned: %s", op))
 		case wait > maxPlannedDelay:
 			errs = append(errs, fmt.Errorf("a request waited for %v, of which the machine explains %v: %s",

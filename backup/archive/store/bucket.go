@@ -73,7 +73,8 @@ func (b *bucket) upload(ctx context.Context, attempts int, content []byte, fn fu
 		body := bytes.NewReader(content)
 		err := fn(ctx, readerFunc(func(to []byte) (int, error) {
 			n, err := body.Read(to)
-			if timer.Reset(b.timing.stall); body.Len() == 0 {
+			timer.Reset(b.timing.stall)
+			if body.Len() == 0 {
 				timer.Stop() // the rest waits in buffers, where its progress cannot be seen
 			}
 			return n, err
@@ -132,7 +133,8 @@ func (b *bucket) putInParts(ctx context.Context, key string, from *partSource, o
 	}
 	b.running.Store(upload, true)
 	defer func() {
-		if b.running.Delete(upload); err != nil {
+		b.running.Delete(upload)
+		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			defer cancel()
 			_ = b.core.AbortMultipartUpload(ctx, b.name, key, upload) // otherwise Clean does it
@@ -319,7 +321,8 @@ func (p *partSource) nextSize() int64 {
 
 // next reads the next part, which is empty after the end.
 func (p *partSource) next() error {
-	if p.buffer = p.buffer[:0]; p.ended {
+	p.buffer = p.buffer[:0]
+	if p.ended {
 		return nil
 	}
 	size := int(p.nextSize())

@@ -158,7 +158,8 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			rest = rest[:len(rest)/2]
 		}
 		_, _ = w.Write(rest)
-		if w.(http.Flusher).Flush(); fault == "stall" {
+		w.(http.Flusher).Flush()
+		if fault == "stall" {
 			<-r.Context().Done()
 		}
 	}

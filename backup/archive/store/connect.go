@@ -316,7 +316,8 @@ func (t regionTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	req = req.Clone(req.Context())
-	if req.Host = host[1] + region[1] + ".amazonaws.com"; strings.HasPrefix(region[1], "cn-") {
+	req.Host = host[1] + region[1] + ".amazonaws.com"
+	if strings.HasPrefix(region[1], "cn-") {
 		req.Host += ".cn"
 	}
 	req.URL.Host = req.Host

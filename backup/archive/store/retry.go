@@ -53,7 +53,7 @@ func (exhausted) Transient() bool { return true }
 // retry calls fn until it succeeds, fails with a permanent error, or has used up the given number
 // of attempts.
 func (t timing) retry(ctx context.Context, attempts int, fn func() error) error {
-	for delay, left := backoff.New(t.firstPause, t.maxPause), attempts; ; {
+	for delay, left := backoff.NewBackoff(t.firstPause, t.maxPause), attempts; ; {
 		err := fn()
 		if err == nil || ctx.Err() != nil || !transient(err) {
 			return err

@@ -75,9 +75,9 @@ func (u *User) permissions() map[string]clientv3.PermissionType {
 	return all
 }
 
-// Add creates the user and its role if they are missing, and grants the prefixes. With an empty
+// AddGrants creates the user and its role if they are missing, and grants the prefixes. With an empty
 // password, a new user can log in only with a certificate. Errors suggest commands for cluster.
-func Add(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, u User, password string) error {
+func AddGrants(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, u User, password string) error {
 	var roles []string
 	user, err := auth.UserGet(ctx, u.Name)
 	if err == nil {
@@ -133,11 +133,11 @@ func addRole(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, n
 	return err
 }
 
-// Apply is like Add, but also revokes the permissions of the user's role that u does not list, and
-// updates the password. An empty password removes the user's password. Apply skips whatever is
+// ApplyGrants is like AddGrants, but also revokes the permissions of the user's role that u does not list, and
+// updates the password. An empty password removes the user's password. ApplyGrants skips whatever is
 // already up to date, so that repeating it does not invalidate clients' tokens.
-func Apply(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, u User, password string) error {
-	if err := Add(ctx, auth, cluster, u, password); err != nil {
+func ApplyGrants(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, u User, password string) error {
+	if err := AddGrants(ctx, auth, cluster, u, password); err != nil {
 		return err
 	}
 	role, err := auth.RoleGet(ctx, u.Name)
@@ -159,7 +159,7 @@ func Apply(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, 
 	return setPassword(ctx, auth, cluster, u.Name, password)
 }
 
-// OtherRoles returns the user's roles other than the one named after the user, which Apply manages.
+// OtherRoles returns the user's roles other than the one named after the user, which ApplyGrants manages.
 // Those roles may grant access to further keys.
 func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string, error) {
 	user, err := auth.UserGet(ctx, name)

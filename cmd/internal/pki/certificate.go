@@ -60,7 +60,7 @@ func createPair(base string, template *x509.Certificate, ca *pair) (*pair, error
 	if err != nil {
 		return nil, err
 	}
-	if err := durable.WriteFile(base+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})); err != nil {
+	if err := durable.WriteAtomically(base+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})); err != nil {
 		return nil, err
 	}
 	p := &pair{key: key}
@@ -79,7 +79,7 @@ func (p *pair) certify(base string, template *x509.Certificate, ca *pair) error 
 	if err != nil {
 		return fmt.Errorf("sign %s.crt: %w", base, err)
 	}
-	return durable.WriteFile(base+".crt", p.pem())
+	return durable.WriteAtomically(base+".crt", p.pem())
 }
 
 func (p *pair) pem() []byte {
@@ -100,7 +100,7 @@ func (p *pair) trust(path string) error {
 			bundle = append(bundle, pem.EncodeToMemory(block)...)
 		}
 	}
-	return durable.WriteFile(path, bundle)
+	return durable.WriteAtomically(path, bundle)
 }
 
 func caTemplate(name string) *x509.Certificate {

@@ -96,11 +96,11 @@ func Create(path string, settings Settings, members []Member, validity time.Dura
 	d := &Directory{Settings: settings, Members: members}
 	err := createDir(path, func(staging string) (err error) {
 		d.Path = staging
-		text, err := yamlfile.Encode(settings)
+		text, err := yamlfile.EncodeYAML(settings)
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(durable.WriteFile(d.join(settingsFile), text), os.Mkdir(d.join("ca"), 0o700)); err != nil {
+		if err := errors.Join(durable.WriteAtomically(d.join(settingsFile), text), os.Mkdir(d.join("ca"), 0o700)); err != nil {
 			return err
 		}
 		if d.clientCA, err = createPair(d.join(clientCAPair), caTemplate(token+" client CA"), nil); err != nil {
@@ -123,7 +123,7 @@ func Create(path string, settings Settings, members []Member, validity time.Dura
 // Open reads a directory that Create has prepared.
 func Open(path string) (d *Directory, err error) {
 	d = &Directory{Path: path}
-	if _, err := yamlfile.Read(d.join(settingsFile), &d.Settings); errors.Is(err, fs.ErrNotExist) {
+	if _, err := yamlfile.ReadYAML(d.join(settingsFile), &d.Settings); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s has no %s: name a directory that kvctl cert init has created", path, settingsFile)
 	} else if err != nil {
 		return nil, err
@@ -238,7 +238,7 @@ func (d *Directory) createMember(m Member, all []Member, token string, validity 
 		if err := d.issue(staging, validity, d.memberLeaves(m)...); err != nil {
 			return err
 		}
-		return durable.WriteFile(filepath.Join(staging, configFile), text)
+		return durable.WriteAtomically(filepath.Join(staging, configFile), text)
 	})
 }
 

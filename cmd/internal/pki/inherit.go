@@ -78,7 +78,8 @@ func (in *Inherited) Differences() (differences []string) {
 		for value, members := range in.members[name] {
 			values = append(values, fmt.Sprintf("%q on %s", value, strings.Join(members, ", ")))
 		}
-		if slices.Sort(values); len(values) > 1 {
+		slices.Sort(values)
+		if len(values) > 1 {
 			differences = append(differences, fmt.Sprintf("%s differs between members (%s)", name, strings.Join(values, "; ")))
 		}
 	}
@@ -122,6 +123,6 @@ func (in *Inherited) text() ([]byte, error) {
 	for _, s := range in.Copied {
 		mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: s.Name}, &yaml.Node{Kind: yaml.ScalarNode, Value: s.Value})
 	}
-	text, err := yamlfile.Encode(mapping)
+	text, err := yamlfile.EncodeYAML(mapping)
 	return append([]byte("\n# Copied from the other members. Keep these settings equal on all members.\n"), text...), err
 }

@@ -162,7 +162,7 @@ func (d *Directory) configFile(m Member, all []Member, token string) ([]byte, er
 	}
 	clientTLS := files(serverPair, clientCAFile)
 	clientTLS.ClientCertAuth = d.Inherited.ClientCertAuth()
-	text, err := yamlfile.Encode(memberConfig{
+	text, err := yamlfile.EncodeYAML(memberConfig{
 		Name: m.Name, DataDir: d.DataDir,
 		ListenClient: listenURL(m.ClientURLs[0]), AdvertiseClient: m.ClientURLs.String(),
 		ListenPeer: listenURL(m.PeerURLs[0]), AdvertisePeer: m.PeerURLs.String(),

@@ -46,7 +46,7 @@ func (d *Directory) createUser(dir string, validity time.Duration, l leaf) error
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(used, nil)
+	return durable.WriteAtomically(used, nil)
 }
 
 // IsJSONClient reports whether the user has a readable certificate without a common name.
@@ -62,11 +62,11 @@ func (d *Directory) PasswordFile(name string) string { return d.join(usersDir, n
 func (d *Directory) Password(name string) (string, error) {
 	path := d.PasswordFile(name)
 	if _, err := os.Lstat(path); os.IsNotExist(err) {
-		if err := durable.WriteFile(path, []byte(rand.Text())); err != nil {
+		if err := durable.WriteAtomically(path, []byte(rand.Text())); err != nil {
 			return "", err
 		}
 	}
-	return passwordfile.Read(path)
+	return passwordfile.ReadFile(path)
 }
 
 func (d *Directory) userLeaf(name string, jsonClient bool) leaf {

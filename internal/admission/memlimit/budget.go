@@ -34,7 +34,7 @@ var ErrExhausted = status.Error(codes.ResourceExhausted,
 // Pools holds the memory pools that the tenants of a host share: for requests, for client sessions
 // and for watch events. Response memory is managed separately.
 type Pools struct {
-	requests         *Room
+	requests         *Capacity
 	sessions, events pool
 }
 
@@ -51,8 +51,8 @@ func (p *pool) bytes() int64 { return p.heap.Load() / p.ofHeap }
 var processHeap atomic.Int64
 
 // SetHeapLimit sets Go's memory limit, and resizes the pools for sessions and events that were
-// sized for the limit of this process. A [Room] keeps its size, because its queued requests wait
-// for amounts that a smaller Room could never grant.
+// sized for the limit of this process. A [Capacity] keeps its size, because its queued requests wait
+// for amounts that a smaller Capacity could never grant.
 func SetHeapLimit(bytes int64) {
 	debug.SetMemoryLimit(bytes)
 	processHeap.Store(heapLimit())
@@ -173,7 +173,8 @@ func (a *Account) Used() float64 {
 
 // Charge adds bytes, or returns ErrExhausted if they do not fit.
 func (a *Account) Charge(bytes int64, use Use) error {
-	if a.Add(bytes); a.Full(use) {
+	a.Add(bytes)
+	if a.Full(use) {
 		a.Add(-bytes)
 		a.rejected.Add(1)
 		return ErrExhausted

@@ -113,7 +113,7 @@ func TestOnlyClientsThatStopReadingEventsAreDisconnected(t *testing.T) {
 func TestMemoryReservationsWaitWhileAResponseExceedsTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(16 << 20).Share()
-		a := s.Answer()
+		a := s.NewReservation()
 		a.Resize(32 << 20)
 		require.True(t, s.Overdrawn())
 		failed, _ := s.Reserve(8<<20, nil)

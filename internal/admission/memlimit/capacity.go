@@ -45,8 +45,8 @@ var (
 	errRequestEnded = status.Error(codes.ResourceExhausted, "kvd: the request has ended before its response was complete")
 )
 
-// Room is the memory budget for all responses of one process.
-type Room struct {
+// Capacity is the memory budget for all responses of one process.
+type Capacity struct {
 	bytes       int64
 	errTooLarge error
 	mu          struct {
@@ -56,18 +56,18 @@ type Room struct {
 		// that have requests waiting for memory.
 		shares, queued map[*Share]struct{}
 		// sending holds the responses that are being written, and the time at which each began.
-		sending map[*Answer]time.Time
+		sending map[*Reservation]time.Time
 		// watching is true while a call of evict is scheduled, which aborts the responses of
 		// stalled clients. starved is true if its last call found a starving cluster.
 		watching, starved bool
-		// untidy is the number of bytes released since the Room last forced a garbage collection.
+		// untidy is the number of bytes released since the Capacity last forced a garbage collection.
 		untidy int64
 	}
 }
 
 // Share tracks how much of the process's response memory (Room) one cluster uses.
 type Share struct {
-	room *Room
+	capacity *Capacity
 	// overdraft is the number of bytes reserved beyond the budget, for responses that could not be
 	// rejected.
 	overdraft atomic.Int64
@@ -81,7 +81,7 @@ type Share struct {
 	// stalledAt is when the first of those clients began to count as stalled.
 	stalledAt time.Time
 	// borrower is the one response that may exceed the cluster's share because of them, or nil.
-	borrower *Answer
+	borrower *Reservation
 	// served is when the queue last advanced, or stopped being empty.
 	served time.Time
 	// lastLarge is the size of the last large response. A request that has to wait for memory uses
@@ -100,14 +100,14 @@ type Flow struct{ lastRank uint64 }
 
 // New returns a response memory budget of the given size in bytes. Zero means half of the heap
 // limit.
-func New(bytes int64) *Room {
+func New(bytes int64) *Capacity {
 	if bytes <= 0 {
 		bytes = heapLimit() / shareOfHeap
 	}
-	r := &Room{bytes: bytes, errTooLarge: status.Errorf(codes.ResourceExhausted,
+	r := &Capacity{bytes: bytes, errTooLarge: status.Errorf(codes.ResourceExhausted,
 		"etcdserver: response is too large: it takes more than the %d MiB of memory that this member has for responses; "+
 			"request fewer keys at a time (limit)", bytes>>20)}
-	r.mu.shares, r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Share]struct{}{}, map[*Answer]time.Time{}
+	r.mu.shares, r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Share]struct{}{}, map[*Reservation]time.Time{}
 	return r
 }
 
@@ -122,12 +122,12 @@ func heapLimit() int64 {
 // Refused reports whether a response was discarded for lack of memory.
 func Refused(err error) bool { return status.Code(err) == codes.ResourceExhausted }
 
-// Share registers a cluster as a user of the Room's memory, and returns the Share that tracks its
+// Share registers a cluster as a user of the Capacity's memory, and returns the Share that tracks its
 // use.
-func (r *Room) Share() *Share {
+func (r *Capacity) Share() *Share {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := &Share{room: r}
+	s := &Share{capacity: r}
 	r.mu.shares[s] = struct{}{}
 	return s
 }
@@ -135,25 +135,25 @@ func (r *Room) Share() *Share {
 // Close unregisters the cluster, so that it no longer counts when the response memory is divided
 // among clusters. Responses in progress are not affected.
 func (s *Share) Close() {
-	r := s.room
+	r := s.capacity
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.mu.shares, s)
 	r.grantLocked()
 }
 
-// Answer returns an empty memory reservation for a new response.
-func (s *Share) Answer() *Answer { return s.Copies(1) }
+// NewReservation returns an empty memory reservation for a new response.
+func (s *Share) NewReservation() *Reservation { return s.Copies(1) }
 
 // Copies returns an empty memory reservation for a new response of which n copies will be in
 // memory.
-func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
+func (s *Share) Copies(n int64) *Reservation { return &Reservation{share: s, copies: n} }
 
 // Reserve reserves a fixed number of bytes. If they are not free, it returns false and an empty
 // Answer, whose method Again waits for them. flow identifies the request's connection, and may be
 // nil.
-func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, ok bool) {
-	a, want := &Answer{share: s, copies: 1, flow: flow}, min(bytes, s.room.bytes)
+func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Reservation, ok bool) {
+	a, want := &Reservation{share: s, copies: 1, flow: flow}, min(bytes, s.capacity.bytes)
 	if a.Take(Size{Kept: want}) == nil {
 		return a, true
 	}
@@ -164,7 +164,7 @@ func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, ok bool) {
 
 // Overdrawn reports whether the cluster's responses exceed the memory budget by a large amount. If
 // so, the caller should wait for memory before it runs another request.
-func (s *Share) Overdrawn() bool { return s.overdraft.Load() > s.room.bytes/exemptPerShare }
+func (s *Share) Overdrawn() bool { return s.overdraft.Load() > s.capacity.bytes/exemptPerShare }
 
 // Stats describes one cluster's use of the response memory.
 type Stats struct {
@@ -179,19 +179,19 @@ type Stats struct {
 
 // Stats returns the cluster's current use of the response memory.
 func (s *Share) Stats() Stats {
-	s.room.mu.Lock()
-	defer s.room.mu.Unlock()
+	s.capacity.mu.Lock()
+	defer s.capacity.mu.Unlock()
 	return Stats{Bytes: s.used + s.exempt, Waiting: s.waiting.Len(), Aborted: s.aborted}
 }
 
 // TooLarge reports whether err means that a response is larger than the entire memory budget for
 // responses.
-func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.room.errTooLarge) }
+func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.capacity.errTooLarge) }
 
 // availableLocked returns how much more memory a response that holds the given bytes may reserve.
 // See "Fair shares" in the package documentation.
 func (s *Share) availableLocked(held int64) int64 {
-	r := s.room
+	r := s.capacity
 	free, minor := r.bytes-r.mu.used, r.bytes/minorDivisor
 	always := min(free, minor-max(s.minor, held))
 	switch {
@@ -205,8 +205,8 @@ func (s *Share) availableLocked(held int64) int64 {
 
 // loanLocked returns how much memory a queued request may borrow beyond its cluster's share. See
 // "Clients that do not read" in the package documentation.
-func (s *Share) loanLocked(w *Answer) int64 {
-	r := s.room
+func (s *Share) loanLocked(w *Reservation) int64 {
+	r := s.capacity
 	if !s.blocked || s.borrower != nil || r.mu.starved || w.queuedAt.Before(s.stalledAt) {
 		return 0
 	}
@@ -222,7 +222,7 @@ func (s *Share) ownLocked() int64 {
 }
 
 // minorPart returns the size of a reservation if it is minor, and otherwise 0.
-func (r *Room) minorPart(bytes int64) int64 {
+func (r *Capacity) minorPart(bytes int64) int64 {
 	if bytes > r.bytes/minorDivisor {
 		return 0
 	}
@@ -232,8 +232,8 @@ func (r *Room) minorPart(bytes int64) int64 {
 // exemptLeftLocked returns how many more bytes the cluster's responses may use without waiting for
 // memory (see exemptBytes and smallBytes).
 func (s *Share) exemptLeftLocked(small bool) int64 {
-	limit := max(s.room.bytes/exemptPerShare, 4*exemptBytes)
-	left := min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
+	limit := max(s.capacity.bytes/exemptPerShare, 4*exemptBytes)
+	left := min(limit-s.exempt, exemptShares*limit-s.capacity.mu.exempt)
 	if small {
 		left += limit
 	}
@@ -242,14 +242,14 @@ func (s *Share) exemptLeftLocked(small bool) int64 {
 
 // first returns the request at the head of the cluster's queue for memory. The queue must not be
 // empty.
-func (s *Share) first() *Answer { return s.waiting.Front().Value.(*Answer) }
+func (s *Share) first() *Reservation { return s.waiting.Front().Value.(*Reservation) }
 
-func (s *Share) enqueueLocked(w *Answer) *list.Element {
+func (s *Share) enqueueLocked(w *Reservation) *list.Element {
 	if s.waiting.Len() == 0 {
-		s.room.mu.queued[s], s.served = struct{}{}, time.Now()
+		s.capacity.mu.queued[s], s.served = struct{}{}, time.Now()
 	}
 	for e := s.waiting.Back(); e != nil; e = e.Prev() {
-		if e.Value.(*Answer).rank <= w.rank {
+		if e.Value.(*Reservation).rank <= w.rank {
 			return s.waiting.InsertAfter(w, e)
 		}
 	}
@@ -257,17 +257,18 @@ func (s *Share) enqueueLocked(w *Answer) *list.Element {
 }
 
 func (s *Share) dequeueLocked(place *list.Element) {
-	if s.waiting.Remove(place); s.waiting.Len() == 0 {
-		delete(s.room.mu.queued, s)
+	s.waiting.Remove(place)
+	if s.waiting.Len() == 0 {
+		delete(s.capacity.mu.queued, s)
 		s.blocked = false
 	}
 }
 
 // grantLocked gives free memory to waiting requests. If some requests must keep waiting, it
 // schedules a check for clients that have stopped reading their responses.
-func (r *Room) grantLocked() {
+func (r *Capacity) grantLocked() {
 	for s, place := r.nextLocked(); s != nil; s, place = r.nextLocked() {
-		w := place.Value.(*Answer)
+		w := place.Value.(*Reservation)
 		if w.wanted > s.availableLocked(0) {
 			s.borrower = w
 		}
@@ -284,7 +285,7 @@ func (r *Room) grantLocked() {
 }
 
 // nextLocked returns the cluster and the request to serve next, or nil if no waiting request fits.
-func (r *Room) nextLocked() (next *Share, place *list.Element) {
+func (r *Capacity) nextLocked() (next *Share, place *list.Element) {
 	for s := range r.mu.queued {
 		if next == nil || s.used < next.used || (s.used == next.used && s.served.Before(next.served)) {
 			if e := s.nextLocked(); e != nil {
@@ -302,7 +303,7 @@ func (s *Share) nextLocked() *list.Element {
 		return s.waiting.Front()
 	}
 	for e := s.waiting.Back(); e != nil && s.blocked; e = e.Prev() {
-		if w := e.Value.(*Answer); w.wanted <= max(available, s.loanLocked(w)) {
+		if w := e.Value.(*Reservation); w.wanted <= max(available, s.loanLocked(w)) {
 			return e
 		}
 	}
@@ -336,7 +337,7 @@ const (
 //
 // A starving cluster first restricts its neighbors. Only one interval later do its requests accept
 // less than their estimates, because the neighbors have freed memory by then.
-func (r *Room) evict() {
+func (r *Capacity) evict() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.starved = false
@@ -354,13 +355,14 @@ func (r *Room) evict() {
 		restricts := waited >= starveAfter && (waited-starveAfter)%restrictEvery < restrictFor
 		r.mu.starved = r.mu.starved || (restricts && s.used <= r.bytes/minorDivisor)
 		for e := s.waiting.Front(); e != nil && waited >= starveAfter+evictInterval; e = e.Next() {
-			a := e.Value.(*Answer)
+			a := e.Value.(*Reservation)
 			a.awaited = a.wanted
 		}
 	}
 	for a := r.victimLocked(); a != nil; a = r.victimLocked() {
 		a.share.aborted++
-		if a.releaseLocked(); a.abort != nil {
+		a.releaseLocked()
+		if a.abort != nil {
 			// Abort in a goroutine, because closing a TLS connection can take seconds if the client
 			// does not read.
 			go a.abort()
@@ -371,7 +373,7 @@ func (r *Room) evict() {
 }
 
 // victimLocked returns the largest response that should be aborted, or nil.
-func (r *Room) victimLocked() (victim *Answer) {
+func (r *Capacity) victimLocked() (victim *Reservation) {
 	if len(r.mu.queued) == 0 {
 		return nil
 	}
@@ -412,7 +414,7 @@ const (
 // tidyLocked adds to the count of released response memory. Once the count reaches gcThreshold, it
 // schedules a forced garbage collection. Otherwise the runtime would not collect this memory until
 // the heap has grown again.
-func (r *Room) tidyLocked(given int64) {
+func (r *Capacity) tidyLocked(given int64) {
 	before := r.mu.untidy
 	r.mu.untidy += given
 	if before < gcThreshold && r.mu.untidy >= gcThreshold {
@@ -420,7 +422,7 @@ func (r *Room) tidyLocked(given int64) {
 	}
 }
 
-func (r *Room) tidy() {
+func (r *Capacity) tidy() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.used > 0 {

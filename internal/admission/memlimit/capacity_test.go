@@ -18,8 +18,8 @@ import (
 const mega = 1 << 20
 
 // build builds a response of some megabytes, in as many attempts as it takes.
-func build(ctx context.Context, s *Share, megas int64) (a *Answer, err error) {
-	for a = s.Answer(); ; {
+func build(ctx context.Context, s *Share, megas int64) (a *Reservation, err error) {
+	for a = s.NewReservation(); ; {
 		for i := int64(0); i < megas && err == nil; i++ {
 			err = a.Take(Size{Kept: mega})
 		}
@@ -38,7 +38,7 @@ func build(ctx context.Context, s *Share, megas int64) (a *Answer, err error) {
 }
 
 // stall builds a response that its client never reads.
-func stall(t *testing.T, s *Share, megas int64) *Answer {
+func stall(t *testing.T, s *Share, megas int64) *Reservation {
 	a, err := build(t.Context(), s, megas)
 	if err == nil {
 		a.Sending(nil)
@@ -93,12 +93,12 @@ func TestSmallResponsesBypassFullMemoryBudgetUpToALimit(t *testing.T) {
 	s := New(8 * mega).Share()
 	stall(t, s, 9)
 	for range 3 {
-		_, err := s.Answer().Complete(exemptBytes, false)
+		_, err := s.NewReservation().Complete(exemptBytes, false)
 		require.NoError(t, err)
 	}
-	_, err := s.Answer().Complete(exemptBytes, false)
+	_, err := s.NewReservation().Complete(exemptBytes, false)
 	require.ErrorIs(t, err, errFull)
-	holds, err := s.Answer().Complete(exemptBytes, true)
+	holds, err := s.NewReservation().Complete(exemptBytes, true)
 	require.NoError(t, err, "a write cannot be retried")
 	require.True(t, holds)
 }
@@ -106,7 +106,7 @@ func TestSmallResponsesBypassFullMemoryBudgetUpToALimit(t *testing.T) {
 func TestRequestIsRetriedOnlyIfItFailedForLackOfMemory(t *testing.T) {
 	s := New(8 * mega).Share()
 	stall(t, s, 9)
-	a, timeout := s.Answer(), errors.New("the outcome is unknown")
+	a, timeout := s.NewReservation(), errors.New("the outcome is unknown")
 	require.ErrorIs(t, a.Take(Size{Kept: 2 * mega}), errFull)
 	require.True(t, a.Lacked(errFull))
 	require.False(t, a.Lacked(timeout))
@@ -122,7 +122,7 @@ func TestWaitingRequestsGetMemoryInArrivalOrder(t *testing.T) {
 		order := make(chan int, 3)
 		for i, ctx := range []context.Context{t.Context(), ctx, t.Context()} {
 			go func() {
-				a := s.Answer()
+				a := s.NewReservation()
 				assert.ErrorIs(t, a.Take(Size{Kept: 7 * mega}), errFull)
 				a, err := a.Again(ctx)
 				order <- i
@@ -148,10 +148,10 @@ func TestWaitingRequestsGetMemoryInArrivalOrder(t *testing.T) {
 func TestRequestKeepsItsQueuePositionWhenItNeedsMoreMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(16 * mega).Share()
-		blocker, older := stall(t, s, 5), s.Answer()
+		blocker, older := stall(t, s, 5), s.NewReservation()
 		require.NoError(t, older.Take(Size{Kept: 2 * mega}))
 		order := make(chan string, 2)
-		queue := func(name string, a *Answer, more int64) {
+		queue := func(name string, a *Reservation, more int64) {
 			go func() {
 				assert.ErrorIs(t, a.Take(Size{Kept: more}), errFull)
 				a, _ := a.Again(t.Context())
@@ -160,7 +160,7 @@ func TestRequestKeepsItsQueuePositionWhenItNeedsMoreMemory(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		queue("younger", s.Answer(), 14*mega)
+		queue("younger", s.NewReservation(), 14*mega)
 		require.NoError(t, older.Take(Size{Kept: 8 * mega}))
 		queue("older", older, 5*mega)
 		require.Equal(t, 2, s.Stats().Waiting)
@@ -174,7 +174,7 @@ func TestRetriedRequestReservesSizeOfLastLargeResponse(t *testing.T) {
 	s := New(64 * mega).Share()
 	stall(t, s, 12).Release()
 	blocker, _ := s.Reserve(64*mega, nil)
-	a := s.Answer()
+	a := s.NewReservation()
 	require.ErrorIs(t, a.Take(Size{Kept: 3 * mega}), errFull)
 	blocker.Release()
 	a, err := a.Again(t.Context())
@@ -189,7 +189,7 @@ func TestListWaitsOnlyBrieflyForTheSizeOfAnEarlierResponse(t *testing.T) {
 			s, neighbor := tenantAndNeighbor(64)
 			stall(t, s, 24).Release()
 			blocker, _ := neighbor.Reserve(64*mega, nil)
-			a, began := s.Answer(), time.Now()
+			a, began := s.NewReservation(), time.Now()
 			require.ErrorIs(t, a.Take(Size{Kept: 5 * mega}), errFull)
 			blocker.Resize(neighborHolds)
 			a, err := a.Again(t.Context())

@@ -24,12 +24,12 @@ func TestEstimateLeavesMemoryForTheTenantsWrites(t *testing.T) {
 	s, neighbor := r.Share(), r.Share()
 	stall(t, s, 32).Release()
 	blocker, _ := neighbor.Reserve(64*mega, nil)
-	list := s.Answer()
+	list := s.NewReservation()
 	require.ErrorIs(t, list.Take(Size{Kept: 3 * mega}), errFull)
 	blocker.Release()
 	_, err := list.Again(t.Context())
 	require.NoError(t, err)
-	write := s.Answer()
+	write := s.NewReservation()
 	write.Urgent = true
 	require.NoError(t, write.Take(Size{Kept: 2 * mega}))
 }

@@ -9,10 +9,10 @@ import (
 func TestGrowingListsLeaveMemoryForSmallResponses(t *testing.T) {
 	s := New(64 << 20).Share()
 	for full := false; !full; {
-		list := s.Answer()
+		list := s.NewReservation()
 		for size := 0; size < 2<<20 && !full; size += Step {
 			full = list.Take(Size{Kept: Step}) != nil
 		}
 	}
-	require.NoError(t, s.Answer().Take(Size{Kept: smallBytes}))
+	require.NoError(t, s.NewReservation().Take(Size{Kept: smallBytes}))
 }

@@ -91,7 +91,7 @@ func TestHugeListLeavesItsTenantLimitedMemoryForOtherResponses(t *testing.T) {
 	s, _ := tenantAndNeighbor(192)
 	stall(t, s, 146)
 	admitted := 0
-	for s.Answer().Take(Size{Kept: 4 * mega}) == nil {
+	for s.NewReservation().Take(Size{Kept: 4 * mega}) == nil {
 		admitted++
 	}
 	require.Equal(t, 4, admitted, "a sixteenth of the memory, plus the exempt first megabytes")

@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// Answer is the memory reservation for one attempt to build and send a response.
-type Answer struct {
+// Reservation is the memory reservation for one attempt to build and send a response.
+type Reservation struct {
 	// Urgent moves a response of up to urgentBytes to the front of the queue for memory. Set it
-	// before the Answer is first used.
+	// before the Reservation is first used.
 	Urgent bool
 
 	share  *Share
 	copies int64
 	// counted is set once the response has tried to reserve memory. Most responses are too small to
-	// need a reservation, and this flag lets them skip the Room's lock.
+	// need a reservation, and this flag lets them skip the Capacity's lock.
 	counted atomic.Bool
 	progress
 
@@ -46,9 +46,9 @@ type Answer struct {
 }
 
 // Take implements Taker.
-func (a *Answer) Take(s Size) error {
+func (a *Reservation) Take(s Size) error {
 	a.counted.Store(true)
-	r := a.share.room
+	r := a.share.capacity
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if a.released {
@@ -59,8 +59,8 @@ func (a *Answer) Take(s Size) error {
 }
 
 // reserveLocked reserves the memory that the response needs.
-func (a *Answer) reserveLocked() error {
-	s, r := a.share, a.share.room
+func (a *Reservation) reserveLocked() error {
+	s, r := a.share, a.share.capacity
 	a.arriveLocked()
 	small := a.held == 0 && a.taken <= smallBytes*a.copies
 	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked(small)); more > 0 {
@@ -80,7 +80,8 @@ func (a *Answer) reserveLocked() error {
 		return nil
 	}
 	a.wanted = max(a.wanted, min(need, r.bytes))
-	if a.expected = min(2*a.wanted, r.bytes); !a.Urgent {
+	a.expected = min(2*a.wanted, r.bytes)
+	if !a.Urgent {
 		a.expected = max(a.expected, min(s.lastLarge, r.bytes))
 	}
 	return errFull
@@ -88,28 +89,28 @@ func (a *Answer) reserveLocked() error {
 
 // availableLocked returns how much more memory the response may reserve. A borrower may hold no
 // more than remains free.
-func (a *Answer) availableLocked() int64 {
-	if r := a.share.room; a == a.share.borrower {
+func (a *Reservation) availableLocked() int64 {
+	if r := a.share.capacity; a == a.share.borrower {
 		return (r.bytes - r.mu.used - a.held) / 2
 	}
 	return a.share.availableLocked(a.held)
 }
 
-func (a *Answer) holdLocked(bytes int64) {
-	s, r := a.share, a.share.room
+func (a *Reservation) holdLocked(bytes int64) {
+	s, r := a.share, a.share.capacity
 	s.used += bytes - a.held
 	s.minor += r.minorPart(bytes) - r.minorPart(a.held)
 	r.mu.used += bytes - a.held
 	a.held = bytes
 }
 
-func (a *Answer) exemptLocked(bytes int64) {
+func (a *Reservation) exemptLocked(bytes int64) {
 	a.share.exempt += bytes - a.exempt
-	a.share.room.mu.exempt += bytes - a.exempt
+	a.share.capacity.mu.exempt += bytes - a.exempt
 	a.exempt = bytes
 }
 
-func (a *Answer) arriveLocked() {
+func (a *Reservation) arriveLocked() {
 	switch s := a.share; {
 	case a.arrival != 0:
 		return
@@ -118,14 +119,15 @@ func (a *Answer) arriveLocked() {
 	default:
 		a.arrival = max(a.flow.lastRank, s.first().rank) + 1
 	}
-	if a.share.arrivals = max(a.share.arrivals, a.arrival); a.flow != nil {
+	a.share.arrivals = max(a.share.arrivals, a.arrival)
+	if a.flow != nil {
 		a.flow.lastRank = a.arrival
 	}
 }
 
 // rankLocked returns the priority of a request in its cluster's queue for memory. Lower values go
 // first.
-func (a *Answer) rankLocked() uint64 {
+func (a *Reservation) rankLocked() uint64 {
 	if a.Urgent && a.taken <= urgentBytes*a.copies {
 		return 0
 	}
@@ -135,24 +137,24 @@ func (a *Answer) rankLocked() uint64 {
 // Lacked reports whether this attempt failed because no memory was free. cause is the attempt's
 // error. A write may be retried only after this kind of failure, because it happens before the
 // write has any effect.
-func (a *Answer) Lacked(cause error) bool {
+func (a *Reservation) Lacked(cause error) bool {
 	if !errors.Is(cause, errFull) { // also matches a gRPC status with the same code and message
 		return false
 	}
-	a.share.room.mu.Lock()
-	defer a.share.room.mu.Unlock()
+	a.share.capacity.mu.Lock()
+	defer a.share.capacity.mu.Unlock()
 	return a.wanted != 0
 }
 
 // Again releases the memory of an attempt that failed for lack of memory (see Lacked). It waits
-// until a larger amount is reserved, and returns the Answer for the next attempt. If ctx ends
+// until a larger amount is reserved, and returns the Reservation for the next attempt. If ctx ends
 // first, Again returns the cause of ctx.
-func (a *Answer) Again(ctx context.Context) (*Answer, error) {
-	s, r := a.share, a.share.room
+func (a *Reservation) Again(ctx context.Context) (*Reservation, error) {
+	s, r := a.share, a.share.capacity
 	r.mu.Lock()
 	a.releaseLocked()
 	began := time.Now()
-	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival, queuedAt: cmp.Or(a.queuedAt, began),
+	next := &Reservation{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival, queuedAt: cmp.Or(a.queuedAt, began),
 		wanted: a.wanted, expected: a.expected, awaited: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
 	next.counted.Store(true)
 	place := s.enqueueLocked(next)
@@ -180,11 +182,11 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 // encoded response. Complete reports whether the response holds a reservation. If the memory does
 // not fit, Complete returns an error, like Take. But if hadEffects is true, the request cannot be
 // retried, so its response may exceed the budget instead. Call Complete at most once.
-func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
+func (a *Reservation) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	if size < Step && !a.counted.Load() {
 		return false, nil
 	}
-	r := a.share.room
+	r := a.share.capacity
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a.taken = max(a.taken, size*a.copies)
@@ -194,7 +196,8 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	}
 	// A blocked cluster keeps its estimate. A request that outgrows a lower one would find that
 	// queued frozen clients have taken the rest of the freed memory.
-	if a.settleLocked(err == nil); a.taken > exemptBytes && (!a.share.blocked || a.taken > a.share.lastLarge) {
+	a.settleLocked(err == nil)
+	if a.taken > exemptBytes && (!a.share.blocked || a.taken > a.share.lastLarge) {
 		a.share.lastLarge = a.taken
 	}
 	return true, nil
@@ -203,8 +206,8 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 // Resize sets the reservation to exactly the given bytes, even if that exceeds the budget. It also
 // marks the response as not being sent (see Idle), so that it is not aborted because of a slow
 // client.
-func (a *Answer) Resize(bytes int64) {
-	r := a.share.room
+func (a *Reservation) Resize(bytes int64) {
+	r := a.share.capacity
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !a.released {
@@ -217,21 +220,21 @@ func (a *Answer) Resize(bytes int64) {
 // settleLocked sets the reservation to exactly the memory that the response needs. The parameter
 // fits says whether that amount is within the budget. If it is not, any increase is recorded as an
 // overdraft.
-func (a *Answer) settleLocked(fits bool) {
+func (a *Reservation) settleLocked(fits bool) {
 	a.exemptLocked(min(a.exempt, a.taken))
 	if more := a.taken - a.exempt - a.held; !fits && more > 0 {
 		a.overdraft += more
 		a.share.overdraft.Add(more)
 	}
 	a.holdLocked(a.taken - a.exempt)
-	a.share.room.grantLocked()
+	a.share.capacity.grantLocked()
 }
 
 // Sending records that the response has been passed to the client's connection. The function abort,
 // if not nil, closes that connection if the client stalls. The caller must call Release once the
 // response is written or dropped. For a response in several parts, further calls record progress.
-func (a *Answer) Sending(abort func()) {
-	r := a.share.room
+func (a *Reservation) Sending(abort func()) {
+	r := a.share.capacity
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a.Progress()
@@ -242,28 +245,28 @@ func (a *Answer) Sending(abort func()) {
 
 // Idle marks the response as not being sent, until the next call of Sending. In that state, the
 // response is never aborted because of a slow client.
-func (a *Answer) Idle() {
-	r := a.share.room
+func (a *Reservation) Idle() {
+	r := a.share.capacity
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.mu.sending, a)
 }
 
 // Release frees the memory of a response. It may be called more than once, and a may be nil.
-func (a *Answer) Release() {
+func (a *Reservation) Release() {
 	if a == nil {
 		return
 	}
-	a.share.room.mu.Lock()
-	defer a.share.room.mu.Unlock()
+	a.share.capacity.mu.Lock()
+	defer a.share.capacity.mu.Unlock()
 	a.releaseLocked()
 }
 
-func (a *Answer) releaseLocked() {
+func (a *Reservation) releaseLocked() {
 	if a.released {
 		return
 	}
-	r := a.share.room
+	r := a.share.capacity
 	a.released = true
 	if a.share.borrower == a {
 		a.share.borrower = nil

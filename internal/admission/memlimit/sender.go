@@ -17,9 +17,9 @@ const eventStallTimeout = 5 * time.Second
 type progress struct{ at atomic.Int64 }
 
 // Progress records that the client has read a part of the current write.
-func (p *progress) Progress() { p.at.Store(monotime.Now()) }
+func (p *progress) Progress() { p.at.Store(monotime.MonoNow()) }
 
-func (p *progress) stalled() time.Duration { return monotime.Since(p.at.Load()) }
+func (p *progress) stalled() time.Duration { return monotime.MonoSince(p.at.Load()) }
 
 // Sender tracks the writes of one stream, to detect a client that has stopped reading.
 type Sender struct {

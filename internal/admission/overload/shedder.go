@@ -197,7 +197,8 @@ func (s *Shedder) endSampleIfDue(now time.Time) {
 	s.rate += weight * (float64(last.succeeded)/duration.Seconds() - s.rate)
 	if last.succeeded > 0 {
 		latency := last.latency / time.Duration(last.succeeded)
-		if s.slowing++; latency <= sampleInterval {
+		s.slowing++
+		if latency <= sampleInterval {
 			s.slowing = 0
 		}
 	}

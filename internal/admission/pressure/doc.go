@@ -5,7 +5,7 @@
 // A resource is short if one of these held between the last two samples:
 //
 //   - The process used 80% of the CPUs that it may use ([CPUs]).
-//   - Its live heap reached 90% of the Go memory limit, which kvd derives from [Memory].
+//   - Its live heap reached 90% of the Go memory limit, which kvd derives from [MemoryLimit].
 //   - Linux's pressure stall information (PSI) shows that some task waited for a CPU or for the
 //     disk half of the time, or for memory a tenth of the time. The figures are those of the
 //     process's cgroup with cgroup v2, and otherwise those of the machine.

@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// Memory returns the machine's memory in bytes, or the cgroup's limit if that is lower. It returns
+// MemoryLimit returns the machine's memory in bytes, or the cgroup's limit if that is lower. It returns
 // 0 if neither can be read.
-func Memory() int64 { return usableMemory("/") }
+func MemoryLimit() int64 { return usableMemory("/") }
 
 func usableMemory(root string) int64 {
 	total := min(machineMemory(root), groupMemory(root))

@@ -7,9 +7,9 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
-// Delay returns the retry delay after the given attempt, counted from 0. The delay starts at first,
+// BackoffDelay returns the retry delay after the given attempt, counted from 0. The delay starts at first,
 // doubles with each attempt, and never exceeds limit. Use it if the caller already counts attempts.
-func Delay(first, limit time.Duration, attempt int) time.Duration {
+func BackoffDelay(first, limit time.Duration, attempt int) time.Duration {
 	attempt = max(attempt, 0)
 	if first > limit>>attempt {
 		return limit // this also covers a shift that would overflow
@@ -23,14 +23,14 @@ type Backoff struct {
 	attempt      int
 }
 
-// New returns a Backoff whose delays start at first and double up to limit.
-func New(first, limit time.Duration) Backoff {
+// NewBackoff returns a Backoff whose delays start at first and double up to limit.
+func NewBackoff(first, limit time.Duration) Backoff {
 	return Backoff{first: first, limit: limit}
 }
 
 // Next returns the current delay and doubles the following one.
 func (b *Backoff) Next() time.Duration {
-	delay := Delay(b.first, b.limit, b.attempt)
+	delay := BackoffDelay(b.first, b.limit, b.attempt)
 	if delay < b.limit {
 		b.attempt++
 	}

@@ -22,14 +22,14 @@ func TestDelayDoublesUpToTheLimit(t *testing.T) {
 		{time.Second, math.MaxInt64, 40, math.MaxInt64},
 		{time.Second, time.Minute, math.MaxInt, time.Minute},
 	} {
-		if got := Delay(c.first, c.limit, c.attempt); got != c.want {
+		if got := BackoffDelay(c.first, c.limit, c.attempt); got != c.want {
 			t.Errorf("Delay(%v, %v, %d) = %v, want %v", c.first, c.limit, c.attempt, got, c.want)
 		}
 	}
 }
 
 func TestResetReturnsToTheFirstDelay(t *testing.T) {
-	b := New(1, 5)
+	b := NewBackoff(1, 5)
 	for range 2 {
 		for i, want := range []time.Duration{1, 2, 4, 5, 5} {
 			if got := b.Next(); got != want {
@@ -44,7 +44,7 @@ func TestWaitReturnsFalseWhenContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 		defer cancel()
-		b := New(time.Second, time.Minute)
+		b := NewBackoff(time.Second, time.Minute)
 		waits := 0
 		for b.Wait(ctx) {
 			waits++

@@ -2,13 +2,13 @@ package copyspace
 
 import "errors"
 
-// ErrNoSpace means that a copy does not fit on the receiver's disk. Members report its text to the
+// ErrNoSpaceForCopy means that a copy does not fit on the receiver's disk. Members report its text to the
 // scheduler, so the text must not change.
-var ErrNoSpace = errors.New("not enough disk space for the copy")
+var ErrNoSpaceForCopy = errors.New("not enough disk space for the copy")
 
-// SmallBytes is the size up to which a copy takes no more space than one ordinary write.
-const SmallBytes = 1 << 20
+// SmallCopyBytes is the size up to which a copy takes no more space than one ordinary write.
+const SmallCopyBytes = 1 << 20
 
-// Margin returns the distance that copies keep from a disk's reserve, for the writes that run
+// CopyMargin returns the distance that copies keep from a disk's reserve, for the writes that run
 // meanwhile.
-func Margin(reserve int64) int64 { return max(reserve/4, SmallBytes) }
+func CopyMargin(reserve int64) int64 { return max(reserve/4, SmallCopyBytes) }

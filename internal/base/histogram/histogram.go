@@ -18,9 +18,9 @@ type Histogram struct {
 	counts  [maxBuckets]atomic.Uint64
 }
 
-// New returns a histogram of n buckets, at most 31, whose upper bounds are lowest, 2*lowest,
+// NewHistogram returns a histogram of n buckets, at most 31, whose upper bounds are lowest, 2*lowest,
 // 4*lowest and so on, plus an overflow bucket.
-func New(lowest time.Duration, n int) *Histogram {
+func NewHistogram(lowest time.Duration, n int) *Histogram {
 	return &Histogram{lowest: max(lowest, 1), bounded: min(max(n, 1), maxBuckets-1)}
 }
 

@@ -15,7 +15,7 @@ func TestHistogramBucketsMatchLinearSearchOfBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		lowest := time.Duration(rapid.Int64Range(1, int64(time.Second)).Draw(t, "lowest"))
 		n := rapid.IntRange(1, 20).Draw(t, "n")
-		h := New(lowest, n)
+		h := NewHistogram(lowest, n)
 		want := make([]uint64, n)
 		var sum time.Duration
 		observed := rapid.SliceOfN(rapid.OneOf(rapid.Int64Range(-5, int64(time.Hour)), rapid.Int64Range(0, 40)), 0, 50).Draw(t, "observed")
@@ -48,17 +48,17 @@ func TestNilHistogramCountsNothing(t *testing.T) {
 }
 
 func TestObserveAllocatesNothing(t *testing.T) {
-	h := New(time.Millisecond, 14)
+	h := NewHistogram(time.Millisecond, 14)
 	require.Zero(t, testing.AllocsPerRun(100, func() { h.Observe(3 * time.Millisecond) }))
 }
 
 func BenchmarkAgainstPrometheus(b *testing.B) {
 	options := prometheus.HistogramOpts{Name: "h", Buckets: prometheus.ExponentialBuckets(1e-4, 2, 20)}
-	own, theirs := New(100*time.Microsecond, 20), prometheus.NewHistogram(options)
+	own, theirs := NewHistogram(100*time.Microsecond, 20), prometheus.NewHistogram(options)
 	for name, op := range map[string]func(time.Duration){
 		"observe/own":        func(d time.Duration) { own.Observe(d) },
 		"observe/prometheus": func(d time.Duration) { theirs.Observe(d.Seconds()) },
-		"new/own":            func(time.Duration) { own = New(100*time.Microsecond, 20) },
+		"new/own":            func(time.Duration) { own = NewHistogram(100*time.Microsecond, 20) },
 		"new/prometheus":     func(time.Duration) { theirs = prometheus.NewHistogram(options) },
 	} {
 		b.Run(name, func(b *testing.B) {

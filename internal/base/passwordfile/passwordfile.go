@@ -15,8 +15,8 @@ const (
 	maxFileBytes     = 4 << 10
 )
 
-// Read returns the single line of a file, without a byte-order mark or line ending.
-func Read(path string) (string, error) {
+// ReadFile returns the single line of a file, without a byte-order mark or line ending.
+func ReadFile(path string) (string, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return "", err

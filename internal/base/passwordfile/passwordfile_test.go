@@ -13,7 +13,7 @@ func TestReadReturnsSingleLinePasswordAndRejectsInvalidFiles(t *testing.T) {
 	read := func(content string) (string, error) {
 		path := filepath.Join(t.TempDir(), "password")
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
-		return Read(path)
+		return ReadFile(path)
 	}
 	for _, content := range []string{"a b ", "a b \n", "a b \r\n\r\n", "\ufeffa b ", "\xff\xfea\x00 \x00b\x00 \x00\r\x00\n\x00"} {
 		password, err := read(content)

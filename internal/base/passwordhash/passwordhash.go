@@ -12,11 +12,11 @@ import (
 // maxForeignCost takes about a minute to check, which is far longer than a login may take.
 const maxForeignCost = 20
 
-// MaxCost returns the highest cost that a member checks if its --bcrypt-cost is own.
-func MaxCost(own int) int { return max(own, maxForeignCost) }
+// MaxHashCost returns the highest cost that a member checks if its --bcrypt-cost is own.
+func MaxHashCost(own int) int { return max(own, maxForeignCost) }
 
-// Cost returns the cost of a hash. It is 0 for a malformed hash, which no password matches.
-func Cost(hash []byte) int {
+// HashCost returns the cost of a hash. It is 0 for a malformed hash, which no password matches.
+func HashCost(hash []byte) int {
 	cost, _ := bcrypt.Cost(hash)
 	return cost
 }
@@ -25,7 +25,7 @@ func Cost(hash []byte) int {
 // divides the work into slices of that cost, and calls pause between them. It stops at pause's
 // first error.
 func Matches(hash []byte, password string, sliceCost int, pause func() error) (bool, error) {
-	cost := Cost(hash)
+	cost := HashCost(hash)
 	if cost <= sliceCost {
 		return bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil, nil
 	}

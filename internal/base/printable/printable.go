@@ -6,8 +6,8 @@ import (
 	"unicode"
 )
 
-// Line escapes the unprintable characters in text as Go does. Escaping twice changes nothing.
-func Line(text string) string {
+// OneLine escapes the unprintable characters in text as Go does. Escaping twice changes nothing.
+func OneLine(text string) string {
 	if strings.IndexFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) < 0 {
 		return text
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestCPUAndMemoryUseAreReported(t *testing.T) {
-	cpu, memory := CPUTime(), Memory()
+	cpu, memory := CPUTime(), ResidentMemory()
 	require.Positive(t, memory)
 	taken := make([]byte, 64<<20)
 	for again := true; again; again = CPUTime() <= cpu {
@@ -16,6 +16,6 @@ func TestCPUAndMemoryUseAreReported(t *testing.T) {
 			taken[i]++
 		}
 	}
-	require.Greater(t, Memory(), memory+32<<20)
+	require.Greater(t, ResidentMemory(), memory+32<<20)
 	runtime.KeepAlive(taken)
 }

@@ -17,9 +17,9 @@ func CPUTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// Memory returns the process's resident set size in bytes. If the operating system does not report
-// it, as on macOS, Memory returns the memory mapped by the Go runtime.
-func Memory() int64 {
+// ResidentMemory returns the process's resident set size in bytes. If the operating system does not report
+// it, as on macOS, ResidentMemory returns the memory mapped by the Go runtime.
+func ResidentMemory() int64 {
 	statm, _ := os.ReadFile("/proc/self/statm")
 	var mapped, resident int64 // in pages
 	if _, err := fmt.Sscan(string(statm), &mapped, &resident); err == nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
-// Work tracks the progress of one kind of work, which may run concurrently. The zero value is idle.
-type Work struct {
+// Progress tracks the progress of one kind of work, which may run concurrently. The zero value is idle.
+type Progress struct {
 	running atomic.Int64
 	// moved is the time of the last progress: when a piece of work last finished, or when work
 	// began after an idle period. It is a reading of package monotime.
@@ -16,24 +16,24 @@ type Work struct {
 }
 
 // Begin records the start of a piece of work. The caller must call End.
-func (w *Work) Begin() {
-	// In the other order, Stands could count the preceding idle period as a stall.
+func (w *Progress) Begin() {
+	// In the other order, Stalled could count the preceding idle period as a stall.
 	if w.running.Load() == 0 {
-		w.moved.Store(monotime.Now())
+		w.moved.Store(monotime.MonoNow())
 	}
 	w.running.Add(1)
 }
 
 // End records the end of a piece of work.
-func (w *Work) End() {
-	w.moved.Store(monotime.Now())
+func (w *Progress) End() {
+	w.moved.Store(monotime.MonoNow())
 	w.running.Add(-1)
 }
 
-// Stands returns how long pending work has been stalled, or 0 if no work is pending.
-func (w *Work) Stands() time.Duration {
+// Stalled returns how long pending work has been stalled, or 0 if no work is pending.
+func (w *Progress) Stalled() time.Duration {
 	if w.running.Load() <= 0 {
 		return 0
 	}
-	return monotime.Since(w.moved.Load())
+	return monotime.MonoSince(w.moved.Load())
 }

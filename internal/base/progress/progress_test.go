@@ -10,19 +10,19 @@ import (
 
 func TestStallIsReportedOnlyWhilePendingWorkMakesNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var w Work
+		var w Progress
 		time.Sleep(time.Hour)
-		require.Zero(t, w.Stands(), "idle is not stuck")
+		require.Zero(t, w.Stalled(), "idle is not stuck")
 		w.Begin()
 		time.Sleep(time.Minute)
-		require.Equal(t, time.Minute, w.Stands())
+		require.Equal(t, time.Minute, w.Stalled())
 		w.Begin()
 		w.End()
-		require.Zero(t, w.Stands(), "something has moved")
+		require.Zero(t, w.Stalled(), "something has moved")
 		time.Sleep(time.Second)
-		require.Equal(t, time.Second, w.Stands(), "the first piece still runs")
+		require.Equal(t, time.Second, w.Stalled(), "the first piece still runs")
 		w.End()
 		time.Sleep(time.Hour)
-		require.Zero(t, w.Stands())
+		require.Zero(t, w.Stalled())
 	})
 }

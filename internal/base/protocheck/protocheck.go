@@ -8,32 +8,32 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Error means that something was written by a newer build of kvd.
-type Error struct {
+// UnknownFieldError means that something was written by a newer build of kvd.
+type UnknownFieldError struct {
 	// What describes the unknown item.
 	What string
 }
 
-func (e *Error) Error() string {
+func (e *UnknownFieldError) Error() string {
 	return fmt.Sprintf("%s was written by a newer kvd, which this one does not understand: "+
 		"upgrade this member to the version of the others; its data is intact", e.What)
 }
 
-// Check returns an *Error if the message, or one that it holds, has a field that this build does
+// CheckKnownFields returns an *Error if the message, or one that it holds, has a field that this build does
 // not know.
-func Check(m proto.Message) error {
+func CheckKnownFields(m proto.Message) error {
 	if m == nil {
 		return nil
 	}
-	if name := find(m.ProtoReflect()); name != "" {
-		return &Error{fmt.Sprintf("a field of %s", name)}
+	if name := findUnknown(m.ProtoReflect()); name != "" {
+		return &UnknownFieldError{fmt.Sprintf("a field of %s", name)}
 	}
 	return nil
 }
 
-// find returns the type name of the first message that has an unknown field, searching m and its
+// findUnknown returns the type name of the first message that has an unknown field, searching m and its
 // nested messages. It returns an empty name if there is none.
-func find(m protoreflect.Message) (name protoreflect.Name) {
+func findUnknown(m protoreflect.Message) (name protoreflect.Name) {
 	if len(m.GetUnknown()) > 0 {
 		return m.Descriptor().Name()
 	}
@@ -43,10 +43,10 @@ func find(m protoreflect.Message) (name protoreflect.Name) {
 		case f.IsList():
 			list := m.Get(f).List()
 			for i := 0; i < list.Len() && name == ""; i++ {
-				name = find(list.Get(i).Message())
+				name = findUnknown(list.Get(i).Message())
 			}
 		default:
-			name = find(m.Get(f).Message())
+			name = findUnknown(m.Get(f).Message())
 		}
 		if name != "" {
 			break

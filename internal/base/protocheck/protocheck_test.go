@@ -16,11 +16,11 @@ func TestUnknownFieldsAreFoundAtAnyDepth(t *testing.T) {
 	command := &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{
 		Transactions: &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{prepared, {}}},
 	}}
-	require.NoError(t, Check(command))
+	require.NoError(t, CheckKnownFields(command))
 	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1)
 	for _, m := range []proto.Message{command, prepared, span, staged} {
 		m.ProtoReflect().SetUnknown(unknown)
-		require.ErrorContains(t, Check(command), "a field of "+string(m.ProtoReflect().Descriptor().Name())+" ")
+		require.ErrorContains(t, CheckKnownFields(command), "a field of "+string(m.ProtoReflect().Descriptor().Name())+" ")
 		m.ProtoReflect().SetUnknown(nil)
 	}
 }

@@ -44,10 +44,10 @@ func (e *Encoded) Decode(m proto.Message) error {
 	return nil
 }
 
-// Fixed returns the memory of an empty message of m's type.
-func Fixed(m proto.Message) int64 { return fixed(m.ProtoReflect().Descriptor()) }
+// FixedSize returns the memory of an empty message of m's type.
+func FixedSize(m proto.Message) int64 { return fixedSize(m.ProtoReflect().Descriptor()) }
 
-func fixed(d protoreflect.MessageDescriptor) int64 {
+func fixedSize(d protoreflect.MessageDescriptor) int64 {
 	return messageBytes + fieldBytes*int64(d.Fields().Len())
 }
 
@@ -66,7 +66,7 @@ func overhead(b []byte, d protoreflect.MessageDescriptor, depth int) (total int6
 		case f == nil:
 		case f.Message() != nil && kind == protowire.BytesType:
 			nested, _ := protowire.ConsumeBytes(b[tag:])
-			total += fixed(f.Message()) + overhead(nested, f.Message(), depth+1)
+			total += fixedSize(f.Message()) + overhead(nested, f.Message(), depth+1)
 		case !f.IsList():
 		case f.Kind() == protoreflect.StringKind || f.Kind() == protoreflect.BytesKind:
 			total += headerBytes

@@ -47,7 +47,7 @@ func New[T any](size int, span time.Duration) *List[T] {
 
 // Wants reports whether an item that finishes now would be kept. It returns false for a nil list.
 func (l *List[T]) Wants(took time.Duration, now time.Time) bool {
-	return l != nil && took > minDuration && (int64(took) > l.enough.Load() || monotime.Of(now) >= l.until.Load())
+	return l != nil && took > minDuration && (int64(took) > l.enough.Load() || monotime.MonoOf(now) >= l.until.Load())
 }
 
 // Add records an item if it is among the slowest of the current window.
@@ -72,16 +72,16 @@ func (l *List[T]) Add(e Entry[T]) {
 // turnLocked starts a new window if the current one has ended.
 func (l *List[T]) turnLocked(now time.Time) {
 	until := l.until.Load()
-	if monotime.Of(now) < until {
+	if monotime.MonoOf(now) < until {
 		return
 	}
 	l.mu.past = l.mu.present
-	if monotime.Of(now) >= until+int64(l.span) {
+	if monotime.MonoOf(now) >= until+int64(l.span) {
 		l.mu.past = nil
 	}
 	l.mu.present = nil
 	l.enough.Store(0)
-	l.until.Store(monotime.Of(now.Add(l.span)))
+	l.until.Store(monotime.MonoOf(now.Add(l.span)))
 }
 
 // Entries returns the items of the current and the previous time window, slowest first.

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 )
 
-// Pool starts tasks in FIFO order. It has no goroutine while it is idle. The callers must bound the
+// WorkerPool starts tasks in FIFO order. It has no goroutine while it is idle. The callers must bound the
 // number of queued tasks.
-type Pool struct {
+type WorkerPool struct {
 	limit int
 
 	mu struct {
@@ -20,18 +20,18 @@ type Pool struct {
 	}
 }
 
-// NewPool returns a pool of at most limit goroutines.
-func NewPool(limit int) *Pool { return &Pool{limit: limit} }
+// NewWorkerPool returns a pool of at most limit goroutines.
+func NewWorkerPool(limit int) *WorkerPool { return &WorkerPool{limit: limit} }
 
 // Go queues a task. It does not block.
-func (p *Pool) Go(task func()) {
+func (p *WorkerPool) Go(task func()) {
 	p.mu.Lock()
 	p.mu.tasks = append(p.mu.tasks, task)
 	p.unlockAndGrow()
 }
 
 // unlockAndGrow releases p.mu, and starts a goroutine if a queued task needs one.
-func (p *Pool) unlockAndGrow() {
+func (p *WorkerPool) unlockAndGrow() {
 	grow := len(p.mu.tasks) > 0 && !p.mu.starting && p.mu.running < p.limit
 	if grow {
 		p.mu.running++
@@ -43,7 +43,7 @@ func (p *Pool) unlockAndGrow() {
 	}
 }
 
-func (p *Pool) work() {
+func (p *WorkerPool) work() {
 	p.mu.Lock()
 	p.mu.starting = false
 	for len(p.mu.tasks) > 0 {
@@ -59,10 +59,10 @@ func (p *Pool) work() {
 	p.mu.Unlock()
 }
 
-// Each calls fn for all items, and returns when all calls have returned. The caller's goroutine
+// ParallelEach calls fn for all items, and returns when all calls have returned. The caller's goroutine
 // makes calls itself, and uses start to get help. It never waits for a helper that has not begun,
-// so start may be the Go method of a busy Pool, even of the one that runs the caller.
-func Each[T any](items []T, start func(func()), fn func(T)) {
+// so start may be the Go method of a busy WorkerPool, even of the one that runs the caller.
+func ParallelEach[T any](items []T, start func(func()), fn func(T)) {
 	if len(items) <= 1 {
 		for _, item := range items {
 			fn(item)

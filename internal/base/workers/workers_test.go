@@ -10,7 +10,7 @@ import (
 
 func TestPoolOverlapsBlockedTasksUpToItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, release := NewPool(3), make(chan struct{})
+		p, release := NewWorkerPool(3), make(chan struct{})
 		var begun atomic.Int64
 		for range 10 {
 			p.Go(func() {
@@ -33,7 +33,7 @@ func TestEachOverlapsBlockedCallsAndWaitsForAll(t *testing.T) {
 		var sum atomic.Int64
 		var returned atomic.Bool
 		go func() {
-			Each([]int64{1, 2, 4, 8}, NewPool(8).Go, func(n int64) {
+			ParallelEach([]int64{1, 2, 4, 8}, NewWorkerPool(8).Go, func(n int64) {
 				sum.Add(n)
 				<-release
 			})
@@ -54,7 +54,7 @@ func TestEachOverlapsBlockedCallsAndWaitsForAll(t *testing.T) {
 func TestEachDoesNotWaitForHelpersThatHaveNotBegun(t *testing.T) {
 	var late []func()
 	var got []int
-	Each([]int{1, 2, 3}, func(f func()) { late = append(late, f) }, func(n int) { got = append(got, n) })
+	ParallelEach([]int{1, 2, 3}, func(f func()) { late = append(late, f) }, func(n int) { got = append(got, n) })
 	require.Len(t, late, 1)
 	late[0]()
 	require.Equal(t, []int{1, 2, 3}, got)

@@ -25,6 +25,6 @@ func Run(root *cobra.Command, args ...string) (stdout, stderr string, code int) 
 	root.SetOut(&out)
 	root.SetErr(&errs)
 	root.SetArgs(args)
-	code = exitcode.Of(root.Execute())
+	code = exitcode.ExitCodeOf(root.Execute())
 	return out.String(), errs.String(), code
 }

@@ -61,8 +61,8 @@ func (c *Context) Check() error {
 	return nil
 }
 
-// File is the content of a contexts file.
-type File struct {
+// ContextsFile is the content of a contexts file.
+type ContextsFile struct {
 	// Current names the context that a command uses if it has neither --context nor --endpoints.
 	Current  string             `yaml:"current"`
 	Contexts map[string]Context `yaml:"contexts"`
@@ -71,8 +71,8 @@ type File struct {
 	text []byte
 }
 
-// DefaultPath returns the location of the user's contexts file.
-func DefaultPath() (string, error) {
+// DefaultContextsPath returns the location of the user's contexts file.
+func DefaultContextsPath() (string, error) {
 	dir, err := os.UserConfigDir()
 	if err != nil {
 		return "", fmt.Errorf("cannot locate the contexts file: %w; set --contexts-file", err)
@@ -80,20 +80,20 @@ func DefaultPath() (string, error) {
 	return filepath.Join(dir, "kvctl", "contexts.yaml"), nil
 }
 
-// Load reads a contexts file. If the file does not exist, it returns an empty File and an error
+// LoadContextsFile reads a contexts file. If the file does not exist, it returns an empty ContextsFile and an error
 // that matches fs.ErrNotExist.
-func Load(path string) (f *File, err error) {
-	f = &File{path: path}
-	f.text, err = yamlfile.Read(path, f)
+func LoadContextsFile(path string) (f *ContextsFile, err error) {
+	f = &ContextsFile{path: path}
+	f.text, err = yamlfile.ReadYAML(path, f)
 	return f, err
 }
 
 // Names returns the names of all contexts, sorted.
-func (f *File) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
+func (f *ContextsFile) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
 
 // Get validates and returns the named context. In the returned file paths, ~/ is expanded, and
 // relative paths are resolved against the directory of the contexts file.
-func (f *File) Get(name string) (*Context, error) {
+func (f *ContextsFile) Get(name string) (*Context, error) {
 	c, found := f.Contexts[name]
 	if !found {
 		return nil, f.errUnknown(name)
@@ -116,7 +116,7 @@ func (f *File) Get(name string) (*Context, error) {
 }
 
 // HasEmptyTenant reports whether a context has the key "tenant" with a null, empty or blank value.
-func (f *File) HasEmptyTenant(name string) bool {
+func (f *ContextsFile) HasEmptyTenant(name string) bool {
 	var keys struct{ Contexts map[string]map[string]any }
 	if yaml.Unmarshal(f.text, &keys) != nil {
 		return false
@@ -127,13 +127,13 @@ func (f *File) HasEmptyTenant(name string) bool {
 
 // MentionsTenant reports whether any context might select a tenant. It also works for a file that
 // Load could not parse.
-func (f *File) MentionsTenant() bool {
+func (f *ContextsFile) MentionsTenant() bool {
 	return tenantKey.Match(f.text)
 }
 
 // tenantKey matches the word "tenant", and a key that is a common misspelling of it.
 var tenantKey = regexp.MustCompile(`(?i)tenant|\bt[aemnt]{4,}s?\s*:`)
 
-func (f *File) errUnknown(name string) error {
+func (f *ContextsFile) errUnknown(name string) error {
 	return fmt.Errorf("%s has no context %q: its contexts are %q", f.path, name, f.Names())
 }

@@ -16,14 +16,14 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/durable"
 )
 
-// Editor changes a contexts file. The embedded File keeps the content from before the changes.
-type Editor struct {
-	*File
+// ContextsEditor changes a contexts file. The embedded ContextsFile keeps the content from before the changes.
+type ContextsEditor struct {
+	*ContextsFile
 	root *yaml.Node
 }
 
-// Edit calls change and saves the result, unless change fails. It creates a missing file.
-func Edit(path string, change func(*Editor) error) error {
+// EditContextsFile calls change and saves the result, unless change fails. It creates a missing file.
+func EditContextsFile(path string, change func(*ContextsEditor) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target // replace the link's target, not the link
 	}
@@ -36,7 +36,7 @@ func Edit(path string, change func(*Editor) error) error {
 	}
 	defer dir.Close()
 	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // some network file systems cannot lock a directory
-	f, err := Load(path)
+	f, err := LoadContextsFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -47,33 +47,33 @@ func Edit(path string, change func(*Editor) error) error {
 	if len(document.Content) == 0 || document.Content[0].Kind != yaml.MappingNode {
 		document = yaml.Node{Kind: yaml.DocumentNode, Content: []*yaml.Node{{Kind: yaml.MappingNode}}}
 	}
-	if err := change(&Editor{File: f, root: document.Content[0]}); err != nil {
+	if err := change(&ContextsEditor{ContextsFile: f, root: document.Content[0]}); err != nil {
 		return err
 	}
-	text, err := yamlfile.Encode(&document)
+	text, err := yamlfile.EncodeYAML(&document)
 	if err == nil {
-		err = yamlfile.Decode(text, &File{}) // fails if the change removed an anchor that is in use
+		err = yamlfile.DecodeYAML(text, &ContextsFile{}) // fails if the change removed an anchor that is in use
 	}
 	if err != nil {
 		return fmt.Errorf("cannot change %s: %w; edit the file by hand", path, err)
 	}
-	return durable.WriteFile(path, text)
+	return durable.WriteAtomically(path, text)
 }
 
 // Use makes a context the current one. With an empty name, no context is current.
-func (e *Editor) Use(name string) error {
+func (e *ContextsEditor) Use(name string) error {
 	if name == "" {
-		remove(e.root, "current")
+		removeYAMLKey(e.root, "current")
 		return nil
 	}
 	if _, err := e.Get(name); err != nil {
 		return err
 	}
-	return put(e.root, "current", name)
+	return putYAMLKey(e.root, "current", name)
 }
 
 // Set creates or replaces a context.
-func (e *Editor) Set(name string, c Context) error {
+func (e *ContextsEditor) Set(name string, c Context) error {
 	if err := c.Check(); err != nil {
 		return fmt.Errorf("cannot save context %q: %w", name, err)
 	}
@@ -81,17 +81,17 @@ func (e *Editor) Set(name string, c Context) error {
 		return nil
 	}
 	if len(e.Contexts) == 0 {
-		return put(e.root, "contexts", map[string]Context{name: c})
+		return putYAMLKey(e.root, "contexts", map[string]Context{name: c})
 	}
 	all, err := e.section()
 	if err != nil {
 		return err
 	}
-	return put(all, name, c)
+	return putYAMLKey(all, name, c)
 }
 
 // Delete removes a context. If it is the current one, no context is current afterward.
-func (e *Editor) Delete(name string) error {
+func (e *ContextsEditor) Delete(name string) error {
 	if _, found := e.Contexts[name]; !found {
 		return e.errUnknown(name)
 	}
@@ -99,7 +99,7 @@ func (e *Editor) Delete(name string) error {
 	if err != nil {
 		return err
 	}
-	remove(all, name)
+	removeYAMLKey(all, name)
 	if e.Current == name {
 		return e.Use("")
 	}
@@ -107,15 +107,15 @@ func (e *Editor) Delete(name string) error {
 }
 
 // section returns the YAML node under the key "contexts", which maps names to contexts.
-func (e *Editor) section() (*yaml.Node, error) {
-	if i := find(e.root, "contexts"); i >= 0 && e.root.Content[i+1].Kind == yaml.MappingNode {
+func (e *ContextsEditor) section() (*yaml.Node, error) {
+	if i := findYAMLKey(e.root, "contexts"); i >= 0 && e.root.Content[i+1].Kind == yaml.MappingNode {
 		return e.root.Content[i+1], nil
 	}
 	return nil, fmt.Errorf("cannot change %s, because its contexts come from a YAML alias: edit the file by hand", e.path)
 }
 
-// find returns the position of a key in a mapping's Content, or -1.
-func find(mapping *yaml.Node, key string) int {
+// findYAMLKey returns the position of a key in a mapping's Content, or -1.
+func findYAMLKey(mapping *yaml.Node, key string) int {
 	for i := 0; i < len(mapping.Content); i += 2 {
 		if mapping.Content[i].Value == key {
 			return i
@@ -124,12 +124,12 @@ func find(mapping *yaml.Node, key string) int {
 	return -1
 }
 
-func put(mapping *yaml.Node, key string, value any) error {
+func putYAMLKey(mapping *yaml.Node, key string, value any) error {
 	var keyNode, valueNode yaml.Node
 	if err := errors.Join(keyNode.Encode(key), valueNode.Encode(value)); err != nil {
 		return err
 	}
-	if i := find(mapping, key); i >= 0 {
+	if i := findYAMLKey(mapping, key); i >= 0 {
 		mapping.Content[i+1] = &valueNode
 	} else {
 		mapping.Content = append(mapping.Content, &keyNode, &valueNode)
@@ -137,8 +137,8 @@ func put(mapping *yaml.Node, key string, value any) error {
 	return nil
 }
 
-func remove(mapping *yaml.Node, key string) {
-	if i := find(mapping, key); i >= 0 {
+func removeYAMLKey(mapping *yaml.Node, key string) {
+	if i := findYAMLKey(mapping, key); i >= 0 {
 		mapping.Content = slices.Delete(mapping.Content, i, i+2)
 	}
 }

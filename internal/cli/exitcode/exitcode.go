@@ -6,11 +6,11 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// Wrap returns an error that has the text of err and makes kvctl exit with the given code.
-func Wrap(code int, err error) error { return &codedError{code, err} }
+// WithExitCode returns an error that has the text of err and makes kvctl exit with the given code.
+func WithExitCode(code int, err error) error { return &codedError{code, err} }
 
-// Of returns the process's exit code for an error.
-func Of(err error) int {
+// ExitCodeOf returns the process's exit code for an error.
+func ExitCodeOf(err error) int {
 	var coded *codedError
 	switch {
 	case err == nil:

@@ -19,10 +19,10 @@ import (
 
 // OneLine escapes unprintable characters in a server's text, so that it can neither break a line
 // nor control the terminal.
-func OneLine(text string) string { return printable.Line(text) }
+func OneLine(text string) string { return printable.OneLine(text) }
 
-// Count formats a count with its noun in singular or plural, such as "2 keys".
-func Count[N int | int64 | uint32 | uint64](n N, noun string) string {
+// FormatCount formats a count with its noun in singular or plural, such as "2 keys".
+func FormatCount[N int | int64 | uint32 | uint64](n N, noun string) string {
 	switch {
 	case n == 1:
 	case strings.HasSuffix(noun, "ch"):
@@ -33,20 +33,20 @@ func Count[N int | int64 | uint32 | uint64](n N, noun string) string {
 	return fmt.Sprintf("%d %s", n, noun)
 }
 
-// Rate formats a rate per second, with one decimal place below 10.
-func Rate(rate float64) string {
+// FormatRate formats a rate per second, with one decimal place below 10.
+func FormatRate(rate float64) string {
 	if rate > 0 && rate < 9.95 {
 		return strconv.FormatFloat(rate, 'f', 1, 64)
 	}
 	return strconv.FormatFloat(rate, 'f', 0, 64)
 }
 
-// Traffic formats reads and writes per second, or question marks if they are unknown.
-func Traffic(t *kvdpb.Traffic) (reads, writes string) {
+// FormatTraffic formats reads and writes per second, or question marks if they are unknown.
+func FormatTraffic(t *kvdpb.Traffic) (reads, writes string) {
 	if t == nil {
 		return "?", "?"
 	}
-	return Rate(t.Reads), Rate(t.Writes)
+	return FormatRate(t.Reads), FormatRate(t.Writes)
 }
 
 // ShellWord quotes an argument for a shell where that is needed. It writes unprintable characters
@@ -66,10 +66,10 @@ func ShellWord(word string) string {
 	return "$'" + out.String() + "'"
 }
 
-// Key formats a key so that it is readable and parse.Key can parse it. The key is quoted as a Go
+// FormatKey formats a key so that it is readable and parse.FormatKey can parse it. The key is quoted as a Go
 // string if it is empty or unprintable, begins with a quote or a parenthesis, or begins or ends
 // with whitespace.
-func Key(key []byte) string {
+func FormatKey(key []byte) string {
 	s := string(key)
 	if s == "" || !utf8.ValidString(s) || s[0] == '"' || s[0] == '(' || strings.TrimSpace(s) != s {
 		return strconv.Quote(s)
@@ -82,30 +82,30 @@ func Key(key []byte) string {
 	return s
 }
 
-// Bound formats a shard boundary. Boundaries that are not user keys are put in parentheses.
-func Bound(key []byte, internal bool, open string) string {
+// FormatBound formats a shard boundary. Boundaries that are not user keys are put in parentheses.
+func FormatBound(key []byte, internal bool, open string) string {
 	switch {
 	case internal && len(key) == 0:
 		return "(internal)" // where the internal key space begins
 	case internal:
-		return "(internal " + Key(key) + ")"
+		return "(internal " + FormatKey(key) + ")"
 	case len(key) == 0:
 		return "(" + open + ")"
 	}
-	return Key(key)
+	return FormatKey(key)
 }
 
-// Size formats a size with a decimal unit, as etcdctl formats the database size. A negative size
+// FormatSize formats a size with a decimal unit, as etcdctl formats the database size. A negative size
 // is unknown.
-func Size(size int64) string {
+func FormatSize(size int64) string {
 	if size < 0 {
 		return "?"
 	}
 	return humanize.Bytes(uint64(size))
 }
 
-// Seconds formats a duration in the largest unit that gives a value of at least 2.
-func Seconds(seconds int64) string {
+// FormatSeconds formats a duration in the largest unit that gives a value of at least 2.
+func FormatSeconds(seconds int64) string {
 	d := time.Duration(seconds) * time.Second
 	for _, unit := range []struct {
 		size time.Duration
@@ -118,8 +118,8 @@ func Seconds(seconds int64) string {
 	return fmt.Sprintf("%d s", seconds)
 }
 
-// Time formats a time with its date and zone, so that it is unambiguous.
-func Time(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
+// FormatTime formats a time with its date and zone, so that it is unambiguous.
+func FormatTime(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
 
 // MemberName returns the member's name, escaped for display, or else its ID in hexadecimal.
 func MemberName(name string, id uint64) string {

@@ -111,7 +111,7 @@ func (m *meter) describe(s activity.State, elapsed time.Duration) string {
 	}
 	amount := func(n int64) string { return fmt.Sprint(n) }
 	if s.Bytes {
-		amount = Size
+		amount = FormatSize
 	}
 	text := fmt.Sprintf("[%v] %s", elapsed.Truncate(time.Second), OneLine(s.Phase))
 	switch total := max(s.Total, s.Done); {
@@ -120,15 +120,15 @@ func (m *meter) describe(s activity.State, elapsed time.Duration) string {
 	case s.Done > 0:
 		text += ": " + amount(s.Done)
 	case s.Read > 0:
-		text += ": " + Size(s.Read) + " read"
+		text += ": " + FormatSize(s.Read) + " read"
 	}
 	if measured := elapsed - m.seen; measured >= time.Second && s.Done > m.first.Done {
 		rate := float64(s.Done-m.first.Done) / measured.Seconds()
 		if s.Bytes {
-			text += ", " + Size(int64(rate)) + "/s"
+			text += ", " + FormatSize(int64(rate)) + "/s"
 		}
 		if s.Total > s.Done {
-			text += ", " + Seconds(int64(float64(s.Total-s.Done)/rate)) + " left"
+			text += ", " + FormatSeconds(int64(float64(s.Total-s.Done)/rate)) + " left"
 		}
 	}
 	return text

@@ -19,14 +19,14 @@ func TestOneLineEscapesUnprintableCharacters(t *testing.T) {
 
 func TestCountsArePluralized(t *testing.T) {
 	for n, want := range map[int]string{0: "0 keys", 1: "1 key", 2: "2 keys"} {
-		require.Equal(t, want, Count(n, "key"))
+		require.Equal(t, want, FormatCount(n, "key"))
 	}
-	require.Equal(t, "2 watches", Count(2, "watch"))
+	require.Equal(t, "2 watches", FormatCount(2, "watch"))
 }
 
 func TestShowRatePrintsOneDecimalBelowTen(t *testing.T) {
 	for rate, want := range map[float64]string{0: "0", 0.25: "0.2", 9.94: "9.9", 9.96: "10", 12345.6: "12346"} {
-		require.Equal(t, want, Rate(rate))
+		require.Equal(t, want, FormatRate(rate))
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 )
 
-// Key parses a key argument. An argument that begins with a double quote is a Go string
+// ParseKey parses a key argument. An argument that begins with a double quote is a Go string
 // literal. Otherwise it is taken literally, or with Go's escape sequences if escaped is set.
-func Key(argument string, escaped bool) ([]byte, error) {
+func ParseKey(argument string, escaped bool) ([]byte, error) {
 	written := argument
 	switch {
 	case strings.HasPrefix(written, `"`):
@@ -36,14 +36,14 @@ func checkKey(key string) ([]byte, error) {
 	return []byte(key), nil
 }
 
-// Prefix parses the optional prefix argument.
-func Prefix(args []string) ([]byte, error) {
+// ParsePrefix parses the optional prefix argument.
+func ParsePrefix(args []string) ([]byte, error) {
 	if len(args) == 0 || args[0] == "" {
 		return nil, nil
 	}
-	prefix, err := Key(args[0], false)
+	prefix, err := ParseKey(args[0], false)
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	return prefix, nil
 }

@@ -13,9 +13,9 @@ func FuzzKeysAreReadAsTheyAreShown(f *testing.F) {
 		if len(key) == 0 {
 			return
 		}
-		again, err := Key(output.Key(key), false)
+		again, err := ParseKey(output.FormatKey(key), false)
 		if err != nil || string(again) != string(key) {
-			t.Fatalf("%q is shown as %s and read as %q: %v", key, output.Key(key), again, err)
+			t.Fatalf("%q is shown as %s and read as %q: %v", key, output.FormatKey(key), again, err)
 		}
 	})
 }

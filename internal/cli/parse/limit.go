@@ -14,7 +14,7 @@ const MaxLimit = 1000
 // CheckLimit validates the value of a --limit flag.
 func CheckLimit(limit int) error {
 	if limit < 1 || limit > MaxLimit {
-		return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--limit is %d: it must be between 1 and %d", limit, MaxLimit))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--limit is %d: it must be between 1 and %d", limit, MaxLimit))
 	}
 	return nil
 }

@@ -18,10 +18,10 @@ import (
 // ErrNoMember is wrapped by the error for an unknown member name or ID.
 var ErrNoMember = errors.New("there is no member")
 
-// AnyMemberID is like MemberID, but also accepts the ID of a removed member. If text is a
+// FindAnyMemberID is like FindMemberID, but also accepts the ID of a removed member. If text is a
 // hexadecimal number and no member has that name, it is returned as the ID without a check. The
 // cluster then reports what happened to that member.
-func AnyMemberID(ctx context.Context, client *clientv3.Client, text string) (uint64, error) {
+func FindAnyMemberID(ctx context.Context, client *clientv3.Client, text string) (uint64, error) {
 	list, err := client.MemberList(ctx)
 	if err != nil {
 		return 0, err
@@ -33,8 +33,8 @@ func AnyMemberID(ctx context.Context, client *clientv3.Client, text string) (uin
 	return findMember(list.Members, text)
 }
 
-// MemberID finds a member by its id or its name.
-func MemberID(ctx context.Context, client *clientv3.Client, text string) (uint64, error) {
+// FindMemberID finds a member by its id or its name.
+func FindMemberID(ctx context.Context, client *clientv3.Client, text string) (uint64, error) {
 	list, err := client.MemberList(ctx)
 	if err != nil {
 		return 0, err
@@ -55,9 +55,9 @@ func findMember(members []*etcdserverpb.Member, text string) (uint64, error) {
 	case 1:
 		return called[0].ID, nil
 	case 0:
-		return 0, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("%w %q; the members are %s", ErrNoMember, text, describeMembers(members)))
+		return 0, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%w %q; the members are %s", ErrNoMember, text, describeMembers(members)))
 	default:
-		return 0, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("%d members are named %q, so specify the member ID: %s",
+		return 0, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%d members are named %q, so specify the member ID: %s",
 			len(called), text, describeMembers(called)))
 	}
 }
@@ -84,7 +84,7 @@ func describeMembers(members []*etcdserverpb.Member) string {
 		}
 		name := "never started"
 		if m.Name != "" {
-			name = output.Key([]byte(m.Name))
+			name = output.FormatKey([]byte(m.Name))
 		}
 		texts = append(texts, fmt.Sprintf("%x (%s, %s)", m.ID, name, output.OneLine(strings.Join(m.PeerURLs, " "))))
 	}

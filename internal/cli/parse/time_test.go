@@ -47,10 +47,10 @@ func TestReadTimeParsesAbsoluteAndRelativeTimes(t *testing.T) {
 		"noon":                      `"noon" is not a valid time`,
 		"25:00":                     `"25:00" is not a valid time`,
 	} {
-		times, err := TimeCandidates(text, now)
+		times, err := ParseTimeCandidates(text, now)
 		var got []string
 		for _, one := range times {
-			got = append(got, output.Time(one))
+			got = append(got, output.FormatTime(one))
 		}
 		if err != nil {
 			require.Contains(t, err.Error(), want, text)

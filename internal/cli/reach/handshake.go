@@ -50,7 +50,7 @@ type certificateError struct{ error }
 
 type tlsFailureKey struct{}
 
-// OnTLSFailure returns a context in which Any and Each call notify, possibly concurrently, for each
+// OnTLSFailure returns a context in which ReachAny and ReachEach call notify, possibly concurrently, for each
 // endpoint for which the client lacks the right certificates.
 func OnTLSFailure(ctx context.Context, notify func(endpoint string)) context.Context {
 	return context.WithValue(ctx, tlsFailureKey{}, notify)
@@ -61,8 +61,8 @@ type Endpoint struct {
 	Network, Address string
 	// TLS is the TLS configuration, or nil for a plaintext connection.
 	TLS *tls.Config
-	// asked is set if the server requested a client certificate.
-	asked bool
+	// certificateRequested is set if the server requested a client certificate.
+	certificateRequested bool
 }
 
 // ParseEndpoint parses an endpoint as clientv3 does. The URL scheme decides whether TLS is used.
@@ -93,7 +93,7 @@ func ParseEndpoint(endpoint string, secure *tls.Config) *Endpoint {
 	t.TLS.NextProtos = []string{http2.NextProtoTLS}
 	own := t.TLS.GetClientCertificate
 	t.TLS.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		t.asked = true
+		t.certificateRequested = true
 		if own != nil {
 			return own(request)
 		}
@@ -171,7 +171,7 @@ func (t *Endpoint) explain(ctx context.Context, err error) error {
 		return certificateError{errors.New("the server's certificate is signed by an unknown authority: set --cacert to the correct CA certificate")}
 	case errors.As(err, &invalid):
 		return fmt.Errorf("the server's certificate is invalid: %s", strings.TrimPrefix(invalid.Err.Error(), "x509: "))
-	case t.asked:
+	case t.certificateRequested:
 		if refusal := t.refusal(ctx); refusal != nil {
 			return certificateError{fmt.Errorf("the server requires a valid client certificate: set --cert and --key (%w)", refusal)}
 		}
@@ -186,7 +186,7 @@ func explainDial(err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return errors.New("connection refused: no member is listening at this address")
 	case errors.As(err, &dns) && dns.IsNotFound:
-		return fmt.Errorf("unknown host %s", output.Key([]byte(dns.Name)))
+		return fmt.Errorf("unknown host %s", output.FormatKey([]byte(dns.Name)))
 	case errors.As(err, &address):
 		return errors.New(address.Err)
 	case timedOut(err):
@@ -208,7 +208,7 @@ func (t *Endpoint) speaksTLS(ctx context.Context) bool {
 	if err == nil {
 		_ = connection.Close() // nothing was written
 	}
-	return err == nil || remote(err)
+	return err == nil || isTLSAlert(err)
 }
 
 // refusal returns the TLS alert with which the server rejects the client certificate, or nil. The
@@ -220,14 +220,14 @@ func (t *Endpoint) refusal(ctx context.Context) error {
 		defer connection.Close()
 		_, err = connection.Read(make([]byte, 1))
 	}
-	if remote(err) {
+	if isTLSAlert(err) {
 		return err
 	}
 	return nil
 }
 
-// remote reports whether the server ended the handshake with a TLS alert.
-func remote(err error) bool {
+// isTLSAlert reports whether the server ended the handshake with a TLS alert.
+func isTLSAlert(err error) bool {
 	var operation *net.OpError
 	return errors.As(err, &operation) && operation.Op == "remote error"
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
-// Timeout is how long an endpoint may take to accept a connection.
-func Timeout(global *command.GlobalFlags) time.Duration {
+// ReachTimeout is how long an endpoint may take to accept a connection.
+func ReachTimeout(global *command.GlobalFlags) time.Duration {
 	return max(global.DialTimeout, global.CommandTimeOut)
 }
 
-// Any returns nil as soon as one endpoint is reachable. Otherwise it returns an error with the
+// ReachAny returns nil as soon as one endpoint is reachable. Otherwise it returns an error with the
 // cause for each endpoint. It sends no request and does not use the gRPC library, because etcdctl's
 // commands must set gRPC's logger before gRPC is first used.
-func Any(ctx context.Context, config clientv3.Config, limit time.Duration) error {
+func ReachAny(ctx context.Context, config clientv3.Config, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel() // stops the remaining attempts
 	type outcome struct {
@@ -41,18 +41,18 @@ func Any(ctx context.Context, config clientv3.Config, limit time.Duration) error
 		if one.err == nil {
 			return nil
 		}
-		causes[one.endpoint] = fmt.Sprintf("%s: %s", output.Key([]byte(config.Endpoints[one.endpoint])), one.err)
+		causes[one.endpoint] = fmt.Sprintf("%s: %s", output.FormatKey([]byte(config.Endpoints[one.endpoint])), one.err)
 	}
 	text := "cannot connect to any endpoint:\n  " + strings.Join(causes, "\n  ")
 	if len(causes) == 1 {
 		text = "cannot connect to " + causes[0]
 	}
-	return exitcode.Wrap(cobrautl.ExitBadConnection, errors.New(text))
+	return exitcode.WithExitCode(cobrautl.ExitBadConnection, errors.New(text))
 }
 
-// Each checks concurrently whether each endpoint is reachable. It returns one error per
+// ReachEach checks concurrently whether each endpoint is reachable. It returns one error per
 // endpoint, which is nil for a reachable one.
-func Each(ctx context.Context, config clientv3.Config, limit time.Duration) []error {
+func ReachEach(ctx context.Context, config clientv3.Config, limit time.Duration) []error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	causes := make([]error, len(config.Endpoints))

@@ -14,25 +14,25 @@ import (
 	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
-const maxBytes = 1 << 20
+const maxYAMLBytes = 1 << 20
 
-// Read decodes a file into v, and returns its text as UTF-8 with LF line endings. It returns the
+// ReadYAML decodes a file into v, and returns its text as UTF-8 with LF line endings. It returns the
 // text even if decoding fails.
-func Read(path string, v any) (text []byte, err error) {
+func ReadYAML(path string, v any) (text []byte, err error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	text, err = io.ReadAll(io.LimitReader(textfile.UTF8Reader(file), maxBytes+1))
+	text, err = io.ReadAll(io.LimitReader(textfile.UTF8Reader(file), maxYAMLBytes+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(text) > maxBytes {
-		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxBytes>>20)
+	if len(text) > maxYAMLBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxYAMLBytes>>20)
 	}
 	text = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)))
-	if err := Decode(text, v); err != nil {
+	if err := DecodeYAML(text, v); err != nil {
 		return text, fmt.Errorf("%s: %w", path, err)
 	}
 	return text, nil
@@ -46,14 +46,15 @@ var (
 	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
 )
 
-// Decode decodes text into v. Empty text leaves v unchanged.
-func Decode(text []byte, v any) error {
+// DecodeYAML decodes text into v. Empty text leaves v unchanged.
+func DecodeYAML(text []byte, v any) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	err := decoder.Decode(v)
 	for err == nil {
 		var extra any
-		if err = decoder.Decode(&extra); extra != nil {
+		err = decoder.Decode(&extra)
+		if extra != nil {
 			return errors.New("the file has several YAML documents: remove the --- line between them")
 		}
 	}
@@ -71,8 +72,8 @@ func Decode(text []byte, v any) error {
 	return err
 }
 
-// Encode returns v as YAML with the usual indentation.
-func Encode(v any) ([]byte, error) {
+// EncodeYAML returns v as YAML with the usual indentation.
+func EncodeYAML(v any) ([]byte, error) {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)

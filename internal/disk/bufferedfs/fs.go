@@ -13,11 +13,11 @@ import (
 // bufferBytes is the size of a write buffer. Larger writes are no cheaper per byte.
 const bufferBytes = 256 << 10
 
-// pieces is a pool of write buffers. A buffer belongs to one file until that file flushes it.
-var pieces = sync.Pool{New: func() any { return new([bufferBytes]byte) }}
+// writeBuffers is a pool of write buffers. A buffer belongs to one file until that file flushes it.
+var writeBuffers = sync.Pool{New: func() any { return new([bufferBytes]byte) }}
 
-// New wraps fs so that writes to new sstables and blob files are buffered.
-func New(fs vfs.FS) vfs.FS { return bufferingFS{fs} }
+// NewBuffered wraps fs so that writes to new sstables and blob files are buffered.
+func NewBuffered(fs vfs.FS) vfs.FS { return bufferingFS{fs} }
 
 type bufferingFS struct{ vfs.FS }
 
@@ -30,11 +30,11 @@ func (g bufferingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	if err != nil || !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob") {
 		return f, err
 	}
-	return &file{File: f}, nil
+	return &bufferedFile{File: f}, nil
 }
 
-// file buffers the writes to a file. It must be written sequentially, by one goroutine at a time.
-type file struct {
+// bufferedFile buffers the writes to a file. It must be written sequentially, by one goroutine at a time.
+type bufferedFile struct {
 	vfs.File
 	// piece is the write buffer. Its first n bytes have not been written to the file yet. It is nil
 	// while nothing is buffered.
@@ -45,7 +45,7 @@ type file struct {
 }
 
 // Write implements io.Writer.
-func (f *file) Write(p []byte) (int, error) {
+func (f *bufferedFile) Write(p []byte) (int, error) {
 	all := len(p)
 	for len(p) > 0 && f.err == nil {
 		if f.n == 0 && len(p) >= bufferBytes {
@@ -55,7 +55,7 @@ func (f *file) Write(p []byte) (int, error) {
 			continue
 		}
 		if f.piece == nil {
-			f.piece = pieces.Get().(*[bufferBytes]byte)
+			f.piece = writeBuffers.Get().(*[bufferBytes]byte)
 		}
 		n := copy(f.piece[f.n:], p)
 		p = p[n:]
@@ -69,39 +69,41 @@ func (f *file) Write(p []byte) (int, error) {
 	return all, nil
 }
 
-func (f *file) flush() {
+func (f *bufferedFile) flush() {
 	if f.piece != nil {
 		_, f.err = f.File.Write(f.piece[:f.n])
 		invariants.Poison(f.piece[:f.n])
-		pieces.Put(f.piece)
+		writeBuffers.Put(f.piece)
 		f.piece, f.n = nil, 0
 	}
 }
 
 // Sync implements vfs.File.
-func (f *file) Sync() error {
-	if f.flush(); f.err != nil {
+func (f *bufferedFile) Sync() error {
+	f.flush()
+	if f.err != nil {
 		return f.err
 	}
 	return f.File.Sync()
 }
 
 // SyncData implements vfs.File.
-func (f *file) SyncData() error {
-	if f.flush(); f.err != nil {
+func (f *bufferedFile) SyncData() error {
+	f.flush()
+	if f.err != nil {
 		return f.err
 	}
 	return f.File.SyncData()
 }
 
 // SyncTo implements vfs.File. It never reports a full sync, because it does not flush the buffer.
-func (f *file) SyncTo(length int64) (fullSync bool, err error) {
+func (f *bufferedFile) SyncTo(length int64) (fullSync bool, err error) {
 	_, err = f.File.SyncTo(length)
 	return false, err
 }
 
 // Close implements io.Closer.
-func (f *file) Close() error {
+func (f *bufferedFile) Close() error {
 	f.flush()
 	return errors.Join(f.err, f.File.Close())
 }

@@ -27,7 +27,7 @@ func TestSyncedWritesSurviveCrash(t *testing.T) {
 	sizes := []int{0, 1, 4096, 12_000, bufferBytes - 1, bufferBytes, bufferBytes + 1, 3*bufferBytes + 5}
 	for _, sync := range []func(vfs.File) error{vfs.File.Sync, vfs.File.SyncData} {
 		mem := vfs.NewCrashableMem()
-		f, err := New(mem).Create("1.blob", vfs.WriteCategoryUnspecified)
+		f, err := NewBuffered(mem).Create("1.blob", vfs.WriteCategoryUnspecified)
 		require.NoError(t, err)
 		dir, err := mem.OpenDir("/")
 		require.NoError(t, err)
@@ -52,7 +52,7 @@ func TestSyncedWritesSurviveCrash(t *testing.T) {
 func TestOnlyTablesAndBlobFilesAreBuffered(t *testing.T) {
 	mem := vfs.NewMem()
 	for name, early := range map[string]string{"1.sst": "", "2.blob": "", "3.log": "x", "MANIFEST-4": "x"} {
-		f, err := New(mem).Create(name, vfs.WriteCategoryUnspecified)
+		f, err := NewBuffered(mem).Create(name, vfs.WriteCategoryUnspecified)
 		require.NoError(t, err)
 		_, err = f.Write([]byte("x"))
 		require.NoError(t, err)
@@ -66,7 +66,7 @@ func TestOnlyTablesAndBlobFilesAreBuffered(t *testing.T) {
 func TestAllLaterWritesAndSyncsFailAfterAWriteError(t *testing.T) {
 	for _, size := range []int{1, bufferBytes} {
 		failed := false
-		fs := New(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		fs := NewBuffered(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind != errorfs.OpFileWrite || failed {
 				return nil
 			}

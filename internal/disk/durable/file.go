@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 )
 
-// WriteFile replaces a file atomically and durably.
-func WriteFile(path string, content []byte) error {
+// WriteAtomically replaces a file atomically and durably.
+func WriteAtomically(path string, content []byte) error {
 	tmp := path + ".tmp"
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {

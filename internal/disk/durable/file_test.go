@@ -11,9 +11,9 @@ import (
 func TestWriteFileReplacesContent(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
-	require.NoError(t, WriteFile(path, []byte("one, and longer")))
+	require.NoError(t, WriteAtomically(path, []byte("one, and longer")))
 	require.NoError(t, os.WriteFile(path+".tmp", []byte("left by a crash"), 0o600))
-	require.NoError(t, WriteFile(path, []byte("two")))
+	require.NoError(t, WriteAtomically(path, []byte("two")))
 	got, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.Equal(t, "two", string(got))
@@ -23,5 +23,5 @@ func TestWriteFileReplacesContent(t *testing.T) {
 }
 
 func TestWriteFileFailsIfDirectoryIsMissing(t *testing.T) {
-	require.Error(t, WriteFile(filepath.Join(t.TempDir(), "missing", "f"), nil))
+	require.Error(t, WriteAtomically(filepath.Join(t.TempDir(), "missing", "f"), nil))
 }

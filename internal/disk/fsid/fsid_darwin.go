@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func describe(dir string) string {
+func describeFileSystem(dir string) string {
 	var st unix.Stat_t
 	boot, err := unix.Sysctl("kern.bootsessionuuid")
 	if err != nil || unix.Stat(dir, &st) != nil {

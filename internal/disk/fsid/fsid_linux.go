@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func describe(dir string) string {
+func describeFileSystem(dir string) string {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return ""

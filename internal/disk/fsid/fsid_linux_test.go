@@ -11,9 +11,9 @@ import (
 
 func TestIDIsEqualOnlyWithinOneFileSystem(t *testing.T) {
 	dir := t.TempDir()
-	require.Equal(t, Of(dir), Of(t.TempDir()))
-	require.NotEqual(t, Of(dir), Of("/proc"))
-	require.Zero(t, Of(dir+"/missing"))
+	require.Equal(t, FileSystemID(dir), FileSystemID(t.TempDir()))
+	require.NotEqual(t, FileSystemID(dir), FileSystemID("/proc"))
+	require.Zero(t, FileSystemID(dir+"/missing"))
 }
 
 func TestMountsOfSubvolumesHaveTheDeviceOfTheirFileSystem(t *testing.T) {

@@ -4,7 +4,7 @@ import "golang.org/x/sys/unix"
 
 // sizeOf converts the kernel's report on a file system. Blocks reserved for root do not count as
 // free.
-func sizeOf(st *unix.Statfs_t) Size {
+func sizeOf(st *unix.Statfs_t) DiskSize {
 	unit := int64(st.Bsize)
-	return Size{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}
+	return DiskSize{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}
 }

@@ -35,14 +35,14 @@ func (l Loss) Only(extensions ...string) bool {
 	return true
 }
 
-// Missing reports whether an error proves that a path does not exist.
-func Missing(err error) bool {
+// IsMissing reports whether an error proves that a path does not exist.
+func IsMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
 // Check returns the files that are missing, and the open files that were replaced or truncated. It
 // costs one listing per directory and one stat call per open file. Calls must not overlap.
-func (f *FS) Check() Loss {
+func (f *Inventory) Check() Loss {
 	f.mu.Lock()
 	suspects := maps.Clone(f.files)
 	f.mu.Unlock()
@@ -58,7 +58,7 @@ func (f *FS) Check() Loss {
 	for path, e := range suspects {
 		least := max(e.size, e.extent.Load()) // before the Stat, which must see that write
 		switch info, err := f.Stat(path); {
-		case Missing(err):
+		case IsMissing(err):
 			loss[path] = "deleted or moved"
 		case err != nil || e.inode == 0:
 		case inodeOf(info) != e.inode:
@@ -84,7 +84,7 @@ func inodeOf(info fs.FileInfo) uint64 {
 }
 
 // Closed reports whether none of the lost files is open for writing.
-func (f *FS) Closed(loss Loss) bool {
+func (f *Inventory) Closed(loss Loss) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for path := range loss {
@@ -97,4 +97,4 @@ func (f *FS) Closed(loss Loss) bool {
 
 // Excuse removes lost files from the set of expected files, so that Check no longer reports them.
 // Call it once the database no longer needs these files.
-func (f *FS) Excuse(loss Loss) { f.forget(slices.Collect(maps.Keys(loss))...) }
+func (f *Inventory) Excuse(loss Loss) { f.forget(slices.Collect(maps.Keys(loss))...) }

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func open(t *testing.T, dir string) (*FS, *pebble.DB) {
-	f := New(vfs.Default, []string{dir + "/"}, ".log", ".sst")
+func open(t *testing.T, dir string) (*Inventory, *pebble.DB) {
+	f := NewInventory(vfs.Default, []string{dir + "/"}, ".log", ".sst")
 	db, err := pebble.Open(dir, &pebble.Options{FS: f, MaxManifestFileSize: 1})
 	require.NoError(t, err)
 	return f, db
@@ -41,7 +41,7 @@ func TestDeletedMovedAndReplacedFilesAreDetected(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "db")
 			_, db := open(t, dir)
 			require.NoError(t, errors.Join(db.Set([]byte("a"), nil, nil), db.Flush(), db.Close()))
-			f := New(vfs.Default, []string{dir}, ".log", ".sst")
+			f := NewInventory(vfs.Default, []string{dir}, ".log", ".sst")
 			db, err := pebble.Open(dir, &pebble.Options{FS: f, DisableTableStats: true, DisableAutomaticCompactions: true})
 			require.NoError(t, err)
 			defer db.Close()
@@ -93,7 +93,7 @@ func TestRotatingUnrelatedLogFileIsNotReportedAsLoss(t *testing.T) {
 
 func TestTruncationOfPreallocatedLogIsFoundByFirstCheck(t *testing.T) {
 	dir := t.TempDir()
-	f, path := New(vfs.Default, []string{dir}, ".log"), filepath.Join(dir, "000001.log")
+	f, path := NewInventory(vfs.Default, []string{dir}, ".log"), filepath.Join(dir, "000001.log")
 	log, err := f.Create(path, vfs.WriteCategoryUnspecified)
 	require.NoError(t, err)
 	defer log.Close()

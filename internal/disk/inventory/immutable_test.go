@@ -13,17 +13,17 @@ import (
 
 func TestReadsOfOverwrittenTableFail(t *testing.T) {
 	content := []byte("table")
-	for origin, create := range map[string]func(t *testing.T, f *FS, path string){
-		"written": func(t *testing.T, f *FS, path string) {
+	for origin, create := range map[string]func(t *testing.T, f *Inventory, path string){
+		"written": func(t *testing.T, f *Inventory, path string) {
 			file, err := f.Create(path, vfs.WriteCategoryUnspecified)
 			require.NoError(t, err)
 			_, err = file.Write(content)
 			require.NoError(t, errors.Join(err, file.Close()))
 		},
-		"ingested": func(t *testing.T, f *FS, path string) {
+		"ingested": func(t *testing.T, f *Inventory, path string) {
 			require.NoError(t, errors.Join(os.WriteFile(path+".tmp", content, 0o600), f.Link(path+".tmp", path)))
 		},
-		"from an earlier run": func(t *testing.T, f *FS, path string) {
+		"from an earlier run": func(t *testing.T, f *Inventory, path string) {
 			require.NoError(t, os.WriteFile(path, content, 0o600))
 			lock, err := f.Lock(path + ".lock")
 			require.NoError(t, err)
@@ -32,7 +32,7 @@ func TestReadsOfOverwrittenTableFail(t *testing.T) {
 	} {
 		t.Run(origin, func(t *testing.T) {
 			dir := t.TempDir()
-			f, path := New(vfs.Default, []string{dir}, ".sst"), filepath.Join(dir, "000001.sst")
+			f, path := NewInventory(vfs.Default, []string{dir}, ".sst"), filepath.Join(dir, "000001.sst")
 			create(t, f, path)
 			openedBefore, err := f.Open(path)
 			require.NoError(t, err)

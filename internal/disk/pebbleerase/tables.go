@@ -23,11 +23,11 @@ func CheckSpace(fs vfs.FS, dir string, bytes int64) error {
 	return nil
 }
 
-// Tables rewrites sstables to physically remove deleted rows. It covers all rows whose deletion was
+// EraseDeletedRows rewrites sstables to physically remove deleted rows. It covers all rows whose deletion was
 // flushed before the call. The given function must compact the whole database. It is not called if
 // there are no such rows. The database must not use range keys, and must have no open snapshot from
 // before the deletions.
-func Tables(db *pebble.DB, comparer *pebble.Comparer, compact func() error) error {
+func EraseDeletedRows(db *pebble.DB, comparer *pebble.Comparer, compact func() error) error {
 	levels, err := db.SSTables(pebble.WithProperties())
 	if err != nil || !slices.ContainsFunc(slices.Concat(levels...), hidesRows) {
 		return err

@@ -22,9 +22,9 @@ type Relief struct {
 	Free func() int64
 }
 
-// New wraps fs so that it calls r when disk space or file descriptors run out. A nil fs means the
+// NewRetrying wraps fs so that it calls r when disk space or file descriptors run out. A nil fs means the
 // operating system's file system.
-func New(fs vfs.FS, r Relief) vfs.FS {
+func NewRetrying(fs vfs.FS, r Relief) vfs.FS {
 	if fs == nil {
 		fs = vfs.Default
 	}
@@ -181,7 +181,7 @@ type retryOpenFS struct {
 	relief func() bool
 }
 
-func again[T any](c *retryOpenFS, open func() (T, error)) (T, error) {
+func retryOpen[T any](c *retryOpenFS, open func() (T, error)) (T, error) {
 	for {
 		f, err := open()
 		if err == nil || !isCrowded(err) || !c.relief() {
@@ -196,22 +196,22 @@ func isCrowded(err error) bool {
 
 // Create implements vfs.FS.
 func (c *retryOpenFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	return again(c, func() (vfs.File, error) { return c.FS.Create(name, category) })
+	return retryOpen(c, func() (vfs.File, error) { return c.FS.Create(name, category) })
 }
 
 // Open implements vfs.FS.
 func (c *retryOpenFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	return again(c, func() (vfs.File, error) { return c.FS.Open(name, opts...) })
+	return retryOpen(c, func() (vfs.File, error) { return c.FS.Open(name, opts...) })
 }
 
 // OpenReadWrite implements vfs.FS.
 func (c *retryOpenFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
-	return again(c, func() (vfs.File, error) { return c.FS.OpenReadWrite(name, category, opts...) })
+	return retryOpen(c, func() (vfs.File, error) { return c.FS.OpenReadWrite(name, category, opts...) })
 }
 
 // OpenDir implements vfs.FS.
 func (c *retryOpenFS) OpenDir(name string) (vfs.File, error) {
-	return again(c, func() (vfs.File, error) { return c.FS.OpenDir(name) })
+	return retryOpen(c, func() (vfs.File, error) { return c.FS.OpenDir(name) })
 }
 
 // ReuseForWrite implements vfs.FS. It retries if no file descriptor is available. The failed
@@ -226,24 +226,24 @@ func (c *retryOpenFS) ReuseForWrite(from, to string, category vfs.DiskWriteCateg
 
 // Lock implements vfs.FS.
 func (c *retryOpenFS) Lock(name string) (io.Closer, error) {
-	return again(c, func() (io.Closer, error) { return c.FS.Lock(name) })
+	return retryOpen(c, func() (io.Closer, error) { return c.FS.Lock(name) })
 }
 
 // List implements vfs.FS.
 func (c *retryOpenFS) List(dir string) ([]string, error) {
-	return again(c, func() ([]string, error) { return c.FS.List(dir) })
+	return retryOpen(c, func() ([]string, error) { return c.FS.List(dir) })
 }
 
 // quotaFS converts the error of an exhausted disk quota (EDQUOT) to that of a full disk (ENOSPC),
 // which is the only out-of-space error that Pebble handles.
 type quotaFS struct{ vfs.FS }
 
-// full is a disk quota error that matches both ENOSPC and the original error.
-type full struct{ error }
+// quotaError is a disk quota error that matches both ENOSPC and the original error.
+type quotaError struct{ error }
 
-func (full) Unwrap() error { return syscall.ENOSPC }
+func (quotaError) Unwrap() error { return syscall.ENOSPC }
 
-func (f full) Is(target error) bool { return errors.Is(f.error, target) }
+func (f quotaError) Is(target error) bool { return errors.Is(f.error, target) }
 
 // Unwrap implements vfs.FS.
 func (q *quotaFS) Unwrap() vfs.FS { return q.FS }
@@ -253,7 +253,7 @@ func (q *quotaFS) Remove(name string) error { return quotaAsDiskFull(q.FS.Remove
 
 func quotaAsDiskFull(err error) error {
 	if errors.Is(err, syscall.EDQUOT) {
-		return full{err}
+		return quotaError{err}
 	}
 	return err
 }

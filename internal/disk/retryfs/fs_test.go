@@ -76,15 +76,15 @@ func (f *poorFile) Preallocate(_, length int64) error {
 }
 
 func TestWritesWaitForDiskSpace(t *testing.T) {
-	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
-		t.Run(full.Error(), func(t *testing.T) { testWritesWaitForDiskSpace(t, full) })
+	for _, quotaError := range []error{syscall.ENOSPC, syscall.EDQUOT} {
+		t.Run(quotaError.Error(), func(t *testing.T) { testWritesWaitForDiskSpace(t, quotaError) })
 	}
 }
 
-func testWritesWaitForDiskSpace(t *testing.T, full error) {
-	disk := &failingFS{FS: vfs.NewMem(), lacks: full}
+func testWritesWaitForDiskSpace(t *testing.T, quotaError error) {
+	disk := &failingFS{FS: vfs.NewMem(), lacks: quotaError}
 	asked := 0
-	store := New(disk, Relief{Full: func(urgent bool) {
+	store := NewRetrying(disk, Relief{Full: func(urgent bool) {
 		require.True(t, urgent)
 		// On the first attempt, another program takes the freed space.
 		if asked++; asked%2 == 0 {
@@ -94,7 +94,7 @@ func testWritesWaitForDiskSpace(t *testing.T, full error) {
 	f, err := store.Create("log", "pebble-wal")
 	require.NoError(t, err)
 	require.Equal(t, 2, asked)
-	disk.lacks = full
+	disk.lacks = quotaError
 	n, err := f.Write([]byte("abcdef"))
 	require.NoError(t, err)
 	require.Equal(t, 6, n)
@@ -107,7 +107,7 @@ func testWritesWaitForDiskSpace(t *testing.T, full error) {
 	require.NoError(t, err)
 	require.Equal(t, "abcdef", string(got), "nothing twice, nothing left out")
 
-	disk.lacks = full
+	disk.lacks = quotaError
 	spool, err := store.OpenReadWrite("000001.cmds", vfs.WriteCategoryUnspecified)
 	require.NoError(t, err, "opening for writing may create a file")
 	require.NoError(t, spool.Close())
@@ -122,7 +122,7 @@ func testWritesWaitForDiskSpace(t *testing.T, full error) {
 func TestCompactionFailsOnFullDisk(t *testing.T) {
 	disk := &failingFS{FS: vfs.NewMem(), lacks: syscall.EDQUOT}
 	asked := 0
-	store := New(disk, Relief{Full: func(urgent bool) {
+	store := NewRetrying(disk, Relief{Full: func(urgent bool) {
 		require.False(t, urgent)
 		asked++
 	}})
@@ -134,7 +134,7 @@ func TestCompactionFailsOnFullDisk(t *testing.T) {
 
 func TestNoPreallocationWhenDiskSpaceIsLow(t *testing.T) {
 	disk, free := &failingFS{FS: vfs.NewMem()}, int64(399)
-	store := New(disk, Relief{Full: func(bool) {}, Free: func() int64 { return free }})
+	store := NewRetrying(disk, Relief{Full: func(bool) {}, Free: func() int64 { return free }})
 	f, err := store.Create("log", "pebble-wal")
 	require.NoError(t, err)
 	require.NoError(t, f.Preallocate(0, 100))
@@ -148,7 +148,7 @@ func TestNoPreallocationWhenDiskSpaceIsLow(t *testing.T) {
 func TestOpenRetriesUntilFileDescriptorIsFree(t *testing.T) {
 	for _, lacks := range []error{syscall.EMFILE, syscall.ENFILE} {
 		disk, left := &failingFS{FS: vfs.NewMem(), lacks: lacks}, 3
-		store := New(disk, Relief{Crowded: func() bool {
+		store := NewRetrying(disk, Relief{Crowded: func() bool {
 			if left--; left == 0 {
 				disk.lacks = nil
 			}
@@ -175,7 +175,7 @@ func TestDeletionsDoNotWaitBehindAWriteThatWaitsForSpace(t *testing.T) {
 		disk, freed := &failingFS{FS: vfs.NewMem(), lacks: syscall.ENOSPC}, make(chan struct{})
 		require.NoError(t, disk.MkdirAll("a", 0o700))
 		require.NoError(t, disk.MkdirAll("b/c", 0o700))
-		store := New(disk, Relief{Full: func(bool) { <-freed }})
+		store := NewRetrying(disk, Relief{Full: func(bool) { <-freed }})
 		go func() {
 			if f, err := store.Create("table", "pebble-memtable-flush"); err == nil {
 				_ = f.Close()

@@ -13,20 +13,20 @@ import (
 // ErrNoSpace means that a file does not fit on its disk.
 var ErrNoSpace = errors.New("not enough disk space")
 
-// Dir is a directory to which large files are written.
-type Dir string
+// ScratchDir is a directory to which large files are written.
+type ScratchDir string
 
 // Allow returns ErrNoSpace if that many more bytes do not fit. It allows everything if the file
 // system does not report its free space.
-func (d Dir) Allow(bytes int64) error {
-	if size, err := fssize.Of(string(d)); err == nil && size.Total != 0 && uint64(max(bytes, 0)) > uint64(size.Free) {
+func (d ScratchDir) Allow(bytes int64) error {
+	if size, err := fssize.DiskSizeOf(string(d)); err == nil && size.Total != 0 && uint64(max(bytes, 0)) > uint64(size.Free) {
 		return fmt.Errorf("%w in %s: at least %s more is needed, and %s is free",
 			ErrNoSpace, d, humanize.Bytes(uint64(bytes)), humanize.Bytes(uint64(size.Free)))
 	}
 	return nil
 }
 
-// IsFull reports whether an error was caused by a lack of disk space.
-func IsFull(err error) bool {
+// IsDiskFull reports whether an error was caused by a lack of disk space.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, ErrNoSpace) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

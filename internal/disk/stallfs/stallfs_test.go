@@ -18,7 +18,7 @@ func TestStallIsTheDurationOfABlockedOperation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				resume := make(chan struct{})
-				fs := &FS{FS: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+				fs := &StallFS{FS: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 					if op.Kind == kind {
 						<-resume
 					}

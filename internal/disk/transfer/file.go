@@ -166,7 +166,8 @@ func (a *attempt) store(ctx context.Context, f *file, data []byte) error {
 			return err
 		}
 		took := time.Since(began)
-		if a.fastDisk.Store(!congested && took < slowSync); congested {
+		a.fastDisk.Store(!congested && took < slowSync)
+		if congested {
 			return timeutil.Wait(ctx, congestedPace.Rest(took))
 		}
 		return nil

@@ -76,7 +76,8 @@ func (p *Packer) pack(data []byte) *kvdpb.CopyPiece {
 
 // unpack returns the verified bytes of a piece, which must be as long as buf. It may use buf.
 func unpack(piece *kvdpb.CopyPiece, buf []byte) (data []byte, err error) {
-	if data = piece.Data; piece.Compressed {
+	data = piece.Data
+	if piece.Compressed {
 		if n, err := s2.DecodedLen(data); err != nil || n != len(buf) {
 			return nil, errPiece
 		}

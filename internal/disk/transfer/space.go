@@ -9,14 +9,14 @@ import (
 	"github.com/kvd-io/kvd/internal/base/copyspace"
 )
 
-// ErrNoSpace means that a copy does not fit on the receiver's disk.
-var ErrNoSpace = copyspace.ErrNoSpace
+// ErrNoSpaceForCopy means that a copy does not fit on the receiver's disk.
+var ErrNoSpace = copyspace.ErrNoSpaceForCopy
 
 // Disk is the state of a disk, in bytes. Writes stop when Free falls below Reserve.
 type Disk struct{ Free, Reserve int64 }
 
 // Margin is the distance that copies keep from the reserve, for the writes that run meanwhile.
-func (d Disk) Margin() int64 { return copyspace.Margin(d.Reserve) }
+func (d Disk) Margin() int64 { return copyspace.CopyMargin(d.Reserve) }
 
 // Spare returns the space that copies may use. It can be negative.
 func (d Disk) Spare() int64 { return d.Free - d.Reserve - d.Margin() }
@@ -24,13 +24,13 @@ func (d Disk) Spare() int64 { return d.Free - d.Reserve - d.Margin() }
 // spareFor returns the space for a copy of the given size that replaces an existing state.
 func (d Disk) spareFor(size, replaces int64) int64 {
 	switch {
-	case size > max(replaces, copyspace.SmallBytes):
+	case size > max(replaces, copyspace.SmallCopyBytes):
 		return d.Spare()
 	case d.Free < d.Reserve:
 		// Writes have already stopped. The copy may be the only way in which this replica learns of
 		// the deletions that free its disk.
 		return d.Free / 2
-	case size <= max(replaces/2, copyspace.SmallBytes): // a copy that frees much space may use the margin
+	case size <= max(replaces/2, copyspace.SmallCopyBytes): // a copy that frees much space may use the margin
 		return d.Free - d.Reserve
 	}
 	return d.Spare()

@@ -67,7 +67,7 @@ type Staging struct {
 }
 
 // Copyable extends a multiraft.StateMachine that can be copied as files. Its Raft snapshots then
-// hold only a reference. Stage may return multiraft.ErrBroken, and Install may return what
+// hold only a reference. Stage may return multiraft.ErrFailed, and Install may return what
 // RecoverFromSnapshot may.
 //
 // Without it, Raft snapshots hold the whole state, as those of the placement group do.

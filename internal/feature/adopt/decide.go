@@ -43,8 +43,8 @@ type Decision struct {
 	Plan *Plan
 	// Missing lists the members that Wait waits for.
 	Missing []Member
-	// Ask lists the members to ask in the next round. It may include this member.
-	Ask []Member
+	// Query lists the members to ask in the next round. It may include this member.
+	Query []Member
 }
 
 // Decide returns the next step of the member whose state is self.
@@ -72,7 +72,7 @@ func Decide(self *Report, round Round) Decision {
 	// Otherwise, only etcd can help, so do not fence.
 	unfit := newest.Unfit != "" && offered == nil
 
-	d := Decision{Ask: voters}
+	d := Decision{Query: voters}
 	switch {
 	case unfit && len(absent) > 0:
 		d.Missing = absent
@@ -87,7 +87,7 @@ func Decide(self *Report, round Round) Decision {
 	case self.Fence == 0:
 		d.Action = Fence
 	case offered != nil:
-		d.Action, d.Plan, d.Ask = Fetch, offered, offered.Members
+		d.Action, d.Plan, d.Query = Fetch, offered, offered.Members
 	case len(unready) > 0:
 		d.Missing = unready
 	case newest != self:
@@ -109,7 +109,7 @@ func newPlan(source *Report, reports map[uint64]*Report) *Plan {
 }
 
 func decideWithPlan(plan *Plan, reports map[uint64]*Report, converted map[uint64]bool) Decision {
-	d, want := Decision{Ask: plan.Members}, plan.ID()
+	d, want := Decision{Query: plan.Members}, plan.ID()
 	missing := without(plan.Members, func(id uint64) bool { return reports[id] != nil && reports[id].Plan.ID() == want })
 	switch {
 	case len(missing) == 0, slices.ContainsFunc(plan.Members, func(m Member) bool { return converted[m.ID] }):

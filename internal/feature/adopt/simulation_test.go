@@ -33,8 +33,8 @@ type machine struct {
 
 	runs  program
 	leads bool
-	// ask holds the members that the current round has yet to ask. decision is not carried out yet.
-	ask      []Member
+	// query holds the members that the current round has yet to ask. decision is not carried out yet.
+	query    []Member
 	round    Round
 	decision *Decision
 }
@@ -100,7 +100,8 @@ func (m *machine) kill() { m.runs, m.leads, m.decision = runsNothing, false, nil
 
 // startKvd replaces the machine's program with kvd --adopt-etcd.
 func (m *machine) startKvd() {
-	switch m.kill(); {
+	m.kill()
+	switch {
 	case m.built != nil:
 		m.runs = runsKvd
 	case len(m.log) > 0 && slices.Contains(m.last().config, m.id): // package etcddir rejects the others
@@ -110,7 +111,7 @@ func (m *machine) startKvd() {
 }
 
 func (m *machine) beginRound(ask []Member) {
-	m.ask, m.round = slices.Clone(ask), Round{Reports: map[uint64]*Report{}, Converted: map[uint64]bool{}}
+	m.query, m.round = slices.Clone(ask), Round{Reports: map[uint64]*Report{}, Converted: map[uint64]bool{}}
 }
 
 // backToEtcd undoes the fence if that needs no --force, and starts etcd.
@@ -128,11 +129,11 @@ func (w *world) convert(m *machine) {
 		d := m.decision
 		m.decision = nil
 		w.act(m, d)
-		m.beginRound(d.Ask)
-	case len(m.ask) > 0:
-		i := w.rand.IntN(len(m.ask))
-		o := w.machine(m.ask[i].ID)
-		m.ask = slices.Delete(m.ask, i, i+1)
+		m.beginRound(d.Query)
+	case len(m.query) > 0:
+		i := w.rand.IntN(len(m.query))
+		o := w.machine(m.query[i].ID)
+		m.query = slices.Delete(m.query, i, i+1)
 		if o != m && w.connected(m, o) && o.runs == runsConversion {
 			m.round.Reports[o.id] = o.report()
 		}
@@ -150,7 +151,8 @@ func (w *world) act(m *machine, d *Decision) {
 		m.fence = w.nextID()
 	case Replay:
 		d.Plan.SHA256 = fmt.Append(nil, m.last().id)
-		if m.plan, w.files[d.Plan] = d.Plan, m.log; m.unfit != "" {
+		m.plan, w.files[d.Plan] = d.Plan, m.log
+		if m.unfit != "" {
 			w.files[d.Plan] = nil
 		}
 	case Fetch:
@@ -282,7 +284,8 @@ func simulate(seed uint64, actions map[Action]int) error {
 	w := newWorld(seed, actions)
 	reconfigure, calm := w.rand.IntN(2) == 0, 5+w.rand.IntN(60)
 	for step := range 1500 {
-		if w.work(w.pick(), reconfigure); step > 100 && w.rand.IntN(calm) == 0 {
+		w.work(w.pick(), reconfigure)
+		if step > 100 && w.rand.IntN(calm) == 0 {
 			w.disturb()
 		}
 		if _, err := w.check(); err != nil {

@@ -58,7 +58,8 @@ func (d *diff) name(member uint64) string {
 func (d *diff) leader() {
 	before, leader := d.old.Ownership, d.now.Ownership.Member
 	e := d.add(kvdpb.ClusterEvent_LEADER, "%s became the leader", d.name(leader))
-	switch e.MemberId = leader; {
+	e.MemberId = leader
+	switch {
 	case before.Member == 0:
 	case before.Released:
 		e.Reason = d.name(before.Member) + " had released the leadership"

@@ -88,7 +88,7 @@ func (n *Node) list(ctx context.Context, req *kvdpb.EventListRequest) (*kvdpb.Ev
 	}
 	resp := n.cfg.Log.List(req)
 	silent, err := poll.All(ctx, n.others(), func(member uint64) (*kvdpb.EventListResponse, error) {
-		return poll.Ask(ctx, n.peers, member, req, n.Read, kvdpb.EventLogsClient.Read)
+		return poll.Query(ctx, n.peers, member, req, n.Read, kvdpb.EventLogsClient.Read)
 	}, func(_ *kvdpb.Member, part *kvdpb.EventListResponse) {
 		more := resp.More || part.More
 		resp = eventlog.Select(append(resp.Events, part.Events...), req)
@@ -110,7 +110,7 @@ func (n *Node) list(ctx context.Context, req *kvdpb.EventListRequest) (*kvdpb.Ev
 func withoutHostDetails(e *kvdpb.ClusterEvent) *kvdpb.ClusterEvent {
 	e = proto.CloneOf(e)
 	if e.Error != "" {
-		e.Error = remote.Hidden
+		e.Error = remote.HiddenFromTenants
 	}
 	if e.Kind == kvdpb.ClusterEvent_SCHEDULER {
 		e.Reason = ""

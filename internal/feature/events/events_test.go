@@ -107,7 +107,7 @@ func TestTenantUsersSeeNoDetailsOfTheHosts(t *testing.T) {
 		n := newTestNode(t)
 		n.cfg.Log.Record(eventlog.Decision("split", "slow disk", errors.New("/var/lib/kvd")))
 		n.cfg.Tenant = true
-		require.Equal(t, remote.Hidden, n.listed(t)[0].Error)
+		require.Equal(t, remote.HiddenFromTenants, n.listed(t)[0].Error)
 		require.Empty(t, n.listed(t)[0].Reason)
 		n.cfg.Tenant = false
 		require.Equal(t, "slow disk", n.listed(t)[0].Reason)

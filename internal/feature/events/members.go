@@ -84,7 +84,8 @@ func (n *Node) recordQuorum(lost bool) {
 				down = append(down, m.Name)
 			}
 		}
-		if slices.Sort(down); len(down) > 0 {
+		slices.Sort(down)
+		if len(down) > 0 {
 			e.Reason += ", and cannot reach " + strings.Join(down, ", ")
 		}
 	}

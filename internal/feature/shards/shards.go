@@ -31,7 +31,7 @@ type Router interface {
 type Cluster interface {
 	ClusterID() uint64
 	Members() []*kvdpb.Member
-	StandingAlarms() []*kvdpb.Alarm
+	ActiveAlarms() []*kvdpb.Alarm
 }
 
 // Config holds the dependencies of the feature.
@@ -121,7 +121,7 @@ func (s *server) info(i router.ShardInfo) *kvdpb.ShardInfo {
 			ReplicaId: r.Replica, MemberId: r.Member, MemberName: s.name(r.Member),
 			NonVoting: r.NonVoting, Joining: r.Joining, Leaving: r.Leaving,
 			Down: !s.Alive(r.Member), Rebuild: r.Rebuild,
-			Corrupt: !r.Joining && clusterstate.Corrupt(s.Cluster.StandingAlarms(), d.Shard, r.Member),
+			Corrupt: !r.Joining && clusterstate.Corrupt(s.Cluster.ActiveAlarms(), d.Shard, r.Member),
 		}
 		for _, o := range d.Replicas {
 			if r.Replaces != 0 && o.Replica == r.Replaces {
@@ -261,7 +261,7 @@ var phaseDescriptions = map[shard.Phase]string{
 	shard.PhaseMerging:   "the shard is being merged into its left neighbor; requests wait briefly",
 	shard.PhaseFollowing: "no owner responds; the replicas are electing one, and requests wait",
 	shard.PhaseUnfed:     "a replica is missing data and is about to be replaced; no owner responds",
-	shard.PhaseBroken:    "the only replica that responds has lost data",
+	shard.PhaseFailed:    "the only replica that responds has lost data",
 	phaseBlocked:         "writes wait for another shard to report the outcome of a cross-shard transaction",
 	"unknown":            "no member with a replica responds",
 }

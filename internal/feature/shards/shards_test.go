@@ -15,7 +15,7 @@ func (twoMembers) Members() []*kvdpb.Member {
 	return []*kvdpb.Member{{Id: 5, Name: "five"}, {Id: 6, Name: "six"}}
 }
 
-func (twoMembers) StandingAlarms() []*kvdpb.Alarm { return nil }
+func (twoMembers) ActiveAlarms() []*kvdpb.Alarm { return nil }
 
 func newServer() *server {
 	return &server{Config: Config{Cluster: twoMembers{}, Alive: func(uint64) bool { return true }}}

@@ -6,10 +6,10 @@ import (
 	"github.com/kvd-io/kvd/internal/base/invariants"
 )
 
-// Pool provides buffers in every power-of-two size from 2 KiB to 2 MiB. A buffer belongs to the
+// BufferPool provides buffers in every power-of-two size from 2 KiB to 2 MiB. A buffer belongs to the
 // mem.Buffer that wraps it, until the last reference to that mem.Buffer is freed. No slice of the
 // buffer may be used after that.
-var Pool mem.BufferPool = poisoningPool{
+var BufferPool mem.BufferPool = poisoningPool{
 	mem.NewTieredBufferPool(2<<10, 4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 128<<10, 256<<10, 512<<10, 1<<20, 2<<20),
 }
 

@@ -87,7 +87,8 @@ func authorityOf(conn net.Conn, idle func() error) (_ net.Conn, authority string
 		case *http2.PingFrame:
 			// Acknowledge the ping here. Remove it from the recorded bytes, so that the real server
 			// does not acknowledge it again.
-			if r.read = r.read[:before]; !f.IsAck() {
+			r.read = r.read[:before]
+			if !f.IsAck() {
 				if err := frames.WritePing(true, f.Data); err != nil {
 					return nil, "", err
 				}

@@ -9,16 +9,16 @@ import (
 // The range from which random ports are picked. It is below Linux's ephemeral ports, so that a
 // restarted member finds its port free. It is also below the ports that package loopback reserves.
 const (
-	first = 14000
-	last  = 19999
+	firstFreePort = 14000
+	lastFreePort  = 19999
 )
 
-// tries limits the search if nearly every port is taken.
-const tries = 1000
+// maxPortTries limits the search if nearly every port is taken.
+const maxPortTries = 1000
 
-// Find returns one free port for each argument. Each argument is a preferred port number. If it is
-// 0 or that port is in use, Find picks a random port instead.
-func Find(wishes ...int) ([]int, error) {
+// FindFreePorts returns one free port for each argument. Each argument is a preferred port number. If it is
+// 0 or that port is in use, FindFreePorts picks a random port instead.
+func FindFreePorts(wishes ...int) ([]int, error) {
 	var held []net.Listener
 	defer func() {
 		for _, l := range held {
@@ -35,11 +35,11 @@ func Find(wishes ...int) ([]int, error) {
 					found[i] = port
 					break
 				}
-				if tried == tries {
+				if tried == maxPortTries {
 					return nil, fmt.Errorf("finding a free port on 127.0.0.1: %w", err)
 				}
 			}
-			port = first + rand.IntN(last-first+1)
+			port = firstFreePort + rand.IntN(lastFreePort-firstFreePort+1)
 		}
 	}
 	return found, nil

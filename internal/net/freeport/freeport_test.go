@@ -14,7 +14,7 @@ func TestFindReturnsDistinctFreePortsAndHonorsPreferredPort(t *testing.T) {
 	require.NoError(t, err)
 	defer taken.Close()
 	port := taken.Addr().(*net.TCPAddr).Port
-	ports, err := Find(0, port, 0)
+	ports, err := FindFreePorts(0, port, 0)
 	require.NoError(t, err)
 	seen := map[int]bool{port: true}
 	for _, p := range ports {
@@ -24,7 +24,7 @@ func TestFindReturnsDistinctFreePortsAndHonorsPreferredPort(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, l.Close())
 	}
-	wished, err := Find(ports[0])
+	wished, err := FindFreePorts(ports[0])
 	require.NoError(t, err)
 	require.Equal(t, ports[:1], wished)
 }

@@ -4,10 +4,10 @@ package peerframe
 // 0, unless its comment names a later level.
 const (
 	// Frames of the sequencer. Their layouts are in placement/sequencer/frame.go.
-	SequencerAsk    = 0x01 // requests new revisions, or the current revision
-	SequencerAnswer = 0x02 // returns the revisions, or names the member to ask instead
-	SequencerLeave  = 0x03 // reports the progress of the sender's shutdown
-	SequencerTake   = 0x04 // asks the receiver to lead the placement group
+	SequencerRequest  = 0x01 // requests new revisions, or the current revision
+	SequencerResponse = 0x02 // returns the revisions, or names the member to ask instead
+	SequencerLeave    = 0x03 // reports the progress of the sender's shutdown
+	SequencerTake     = 0x04 // asks the receiver to lead the placement group
 
 	// Frames of the router. Their layouts are in router/internal/link/frame.go.
 	RouterRequest           = 0x10 // a client request or a step of a cross-shard transaction

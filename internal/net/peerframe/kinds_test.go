@@ -14,8 +14,8 @@ import (
 // pinned lists the number of each frame kind, which is part of the wire format. Add rows, but never
 // change one.
 var pinned = map[string]byte{
-	"SequencerAsk":            0x01,
-	"SequencerAnswer":         0x02,
+	"SequencerRequest":            0x01,
+	"SequencerResponse":         0x02,
 	"SequencerLeave":          0x03,
 	"SequencerTake":           0x04,
 	"RouterRequest":           0x10,

@@ -25,19 +25,19 @@ type Members[C any] struct {
 
 var errDown = errors.New("it is down")
 
-// Ask sends request q to a member. If that is the local member, Ask calls the function `here`
+// Query sends request q to a member. If that is the local member, Query calls the function `here`
 // directly. Otherwise it calls the gRPC method `there`.
-func Ask[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, here func(context.Context, Q) (A, error),
-	there func(C, context.Context, Q, ...grpc.CallOption) (A, error)) (answer A, err error) {
+func Query[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, here func(context.Context, Q) (A, error),
+	there func(C, context.Context, Q, ...grpc.CallOption) (A, error)) (response A, err error) {
 	if member == m.Self {
 		return here(ctx, q)
 	}
 	if !m.Alive(member) {
-		return answer, errDown
+		return response, errDown
 	}
 	conn, err := m.Conn(member)
 	if err != nil {
-		return answer, err
+		return response, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
@@ -46,19 +46,19 @@ func Ask[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, her
 
 // All queries the members concurrently, and passes their responses to take in member order. It
 // returns the members that did not respond, and an error only if ctx is done.
-func All[A any](ctx context.Context, members []*kvdpb.Member, ask func(member uint64) (A, error),
+func All[A any](ctx context.Context, members []*kvdpb.Member, query func(member uint64) (A, error),
 	take func(*kvdpb.Member, A)) (silent []*kvdpb.SilentMember, err error) {
-	answers, errs := make([]A, len(members)), make([]error, len(members))
+	responses, errs := make([]A, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
-		wg.Go(func() { answers[i], errs[i] = ask(m.Id) })
+		wg.Go(func() { responses[i], errs[i] = query(m.Id) })
 	}
 	wg.Wait()
 	for i, m := range members {
 		if errs[i] != nil {
 			silent = append(silent, silence(m, errs[i]))
 		} else {
-			take(m, answers[i])
+			take(m, responses[i])
 		}
 	}
 	return silent, status.FromContextError(ctx.Err()).Err()

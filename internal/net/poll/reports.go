@@ -82,7 +82,7 @@ func (r *Reports) All(
 	}
 	reports := map[uint64]Received{}
 	silent, _ := All(ctx, members, func(member uint64) (Received, error) {
-		s, err := Ask(ctx, peers, member, req, r.Report, kvdpb.ReportsClient.Report)
+		s, err := Query(ctx, peers, member, req, r.Report, kvdpb.ReportsClient.Report)
 		return Received{s, time.Now()}, err
 	}, func(m *kvdpb.Member, report Received) { reports[m.Id] = report })
 	return reports, silent

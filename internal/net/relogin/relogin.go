@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Use adds the login interceptor to a client configuration that has a user name and a password.
-func Use(config *clientv3.Config) {
+// UseRelogin adds the login interceptor to a client configuration that has a user name and a password.
+func UseRelogin(config *clientv3.Config) {
 	if config.Username != "" && config.Password != "" {
 		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(new(logins).intercept))
 	}
@@ -24,8 +24,8 @@ func Use(config *clientv3.Config) {
 // interceptor, which logs in again and retries the requests.
 type logins struct {
 	mu sync.Mutex
-	// asked is set once a rejected request has triggered a login.
-	asked bool
+	// requested is set once a rejected request has triggered a login.
+	requested bool
 	// The field last is the time of the last login response. The flag off is set if the server
 	// responded that authentication is disabled.
 	last time.Time
@@ -37,7 +37,7 @@ func (l *logins) intercept(ctx context.Context, method string, req, reply any, c
 	err := invoke(ctx, method, req, reply, conn, opts...)
 	switch {
 	case method == etcdserverpb.Auth_Authenticate_FullMethodName:
-		l.answered(err)
+		l.recordLogin(err)
 	case status.Code(err) == codes.PermissionDenied || rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCUserNotFound):
 		if l.helps(began) {
 			return rpctypes.ErrGRPCUserEmpty
@@ -46,12 +46,12 @@ func (l *logins) intercept(ctx context.Context, method string, req, reply any, c
 	return err
 }
 
-// answered records the result of a login.
-func (l *logins) answered(err error) {
+// recordLogin records the result of a login.
+func (l *logins) recordLogin(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.off = rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthNotEnabled)
-	if err == nil || l.off && l.asked {
+	if err == nil || l.off && l.requested {
 		l.last = time.Now()
 	}
 }
@@ -63,11 +63,11 @@ func (l *logins) helps(began time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.last.IsZero() || began.Before(l.last) {
-		l.asked = true
+		l.requested = true
 		return true
 	}
 	if l.off {
-		l.asked, l.last = false, time.Time{}
+		l.requested, l.last = false, time.Time{}
 	}
 	return false
 }

@@ -53,7 +53,7 @@ func TestClientLogsInAfterAuthIsEnabled(t *testing.T) {
 	defer port.Stop()
 
 	config := clientv3.Config{Endpoints: []string{listener.Addr().String()}, Username: "root", Password: "secret", Logger: zap.NewNop()}
-	Use(&config)
+	UseRelogin(&config)
 	client, err := clientv3.New(config)
 	require.NoError(t, err)
 	defer client.Close()
@@ -72,6 +72,6 @@ func TestClientLogsInAfterAuthIsEnabled(t *testing.T) {
 	require.EqualValues(t, 1, s.logins.Load())
 
 	plain := clientv3.Config{Endpoints: config.Endpoints, Logger: zap.NewNop()}
-	Use(&plain)
+	UseRelogin(&plain)
 	require.Empty(t, plain.DialOptions)
 }

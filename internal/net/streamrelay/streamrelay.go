@@ -5,10 +5,10 @@ import "net"
 // chunkBytes is the maximum payload of one message.
 const chunkBytes = 32 << 10
 
-// Copy copies data in both directions between a connection and a message stream until either ends,
+// RelayStream copies data in both directions between a connection and a message stream until either ends,
 // and then closes the connection. send must not retain its argument, and is not called after Bytes
 // returns. The caller must then end the stream, because receive may still be blocked.
-func Copy[M interface{ GetData() []byte }](conn net.Conn, send func([]byte) error, receive func() (M, error)) {
+func RelayStream[M interface{ GetData() []byte }](conn net.Conn, send func([]byte) error, receive func() (M, error)) {
 	defer conn.Close()
 	go func() {
 		defer conn.Close()

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
-// Entry is one line of the audit log.
-type Entry struct {
+// AuditEntry is one line of the audit log.
+type AuditEntry struct {
 	// Action is a gRPC method, such as Auth/UserAdd. Target names what it acted on.
 	Action, Target string
 	Result         codes.Code
@@ -27,8 +27,8 @@ type Entry struct {
 	Tenant string
 }
 
-// Log writes an entry. It takes the caller's address from ctx.
-func Log(ctx context.Context, log *zap.Logger, e Entry) {
+// LogAudit writes an entry. It takes the caller's address from ctx.
+func LogAudit(ctx context.Context, log *zap.Logger, e AuditEntry) {
 	level := zap.InfoLevel
 	if e.Result != codes.OK {
 		level = zap.WarnLevel
@@ -44,7 +44,7 @@ func Log(ctx context.Context, log *zap.Logger, e Entry) {
 	log.Log(level, remote.AuditMessage,
 		zap.String("action", e.Action), truncated("target", e.Target), permission, zap.Stringer("result", e.Result),
 		truncated("user", e.Caller.User), truncated("certificate", e.Caller.Certificate), member,
-		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), truncated("remote-addr", remote.Of(ctx)), truncated("tenant", e.Tenant))
+		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), truncated("remote-addr", remote.RemoteAddress(ctx)), truncated("tenant", e.Tenant))
 }
 
 // truncated returns a log field whose value is cut to 256 characters. Use it for values that a

@@ -55,7 +55,7 @@ type queue struct {
 
 	mu              sync.Mutex
 	ordinary, audit fifo
-	auditRoom       sync.Cond
+	auditSpace      sync.Cond
 	lastNumber      uint64
 	// drained is closed when the goroutine that writes has emptied the queue. It is nil while no
 	// such goroutine runs.
@@ -75,7 +75,7 @@ type queue struct {
 
 func newQueue(out zapcore.WriteSyncer, notice func(int) []byte) *queue {
 	q := &queue{out: out, notice: notice}
-	q.auditRoom.L = &q.mu
+	q.auditSpace.L = &q.mu
 	return q
 }
 
@@ -87,7 +87,7 @@ func (q *queue) write(text []byte, audit bool) (err error) {
 	to := &q.ordinary
 	if audit {
 		for to = &q.audit; to.bytes >= maxBytes; {
-			q.auditRoom.Wait()
+			q.auditSpace.Wait()
 		}
 	}
 	now := time.Now()
@@ -140,7 +140,7 @@ func (q *queue) trimLocked(bytes int) {
 func (q *queue) nextLocked() (l line, ok bool) {
 	switch audit, ordinary := q.audit.lines, q.ordinary.lines; {
 	case len(audit) > 0 && (len(ordinary) == 0 || audit[0].number < ordinary[0].number):
-		q.auditRoom.Broadcast()
+		q.auditSpace.Broadcast()
 		return q.audit.pop(), true
 	case len(ordinary) > 0:
 		return q.ordinary.pop(), true

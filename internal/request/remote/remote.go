@@ -18,9 +18,9 @@ const (
 	gatewayNetwork = "bufconn"
 )
 
-// Of returns the client address of a request. For a request through the JSON gateway, that is the
+// RemoteAddress returns the client address of a request. For a request through the JSON gateway, that is the
 // HTTP client's address. It returns "" for the member's internal requests.
-func Of(ctx context.Context) string {
+func RemoteAddress(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	switch {
 	case !ok || p.Addr == nil:
@@ -57,9 +57,9 @@ func IsAdministrator(ctx context.Context) bool {
 	return ok
 }
 
-// Hidden is shown to a tenant's users in place of text that could reveal a host's file paths or
+// HiddenFromTenants is shown to a tenant's users in place of text that could reveal a host's file paths or
 // buckets.
-const Hidden = "(visible to host administrators only)"
+const HiddenFromTenants = "(visible to host administrators only)"
 
 // Caller identifies a client for the audit log. No permission depends on it.
 type Caller struct {

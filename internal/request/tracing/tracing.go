@@ -10,46 +10,46 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-var current atomic.Pointer[trace.Tracer]
+var currentTracer atomic.Pointer[trace.Tracer]
 
-// Enable sets the process's tracer. nil disables tracing.
-func Enable(t trace.Tracer) {
+// EnableTracing sets the process's tracer. nil disables tracing.
+func EnableTracing(t trace.Tracer) {
 	if t == nil {
-		current.Store(nil)
+		currentTracer.Store(nil)
 		return
 	}
-	current.Store(&t)
+	currentTracer.Store(&t)
 }
 
-// On reports whether tracing is enabled.
-func On() bool { return current.Load() != nil }
+// TracingEnabled reports whether tracing is enabled.
+func TracingEnabled() bool { return currentTracer.Load() != nil }
 
 // Sampled reports whether tracing is enabled and the request is sampled.
 func Sampled(ctx context.Context) bool {
-	return current.Load() != nil && trace.SpanContextFromContext(ctx).IsSampled()
+	return currentTracer.Load() != nil && trace.SpanContextFromContext(ctx).IsSampled()
 }
 
-// Start begins a span. Call it only for a request that is Sampled.
-func Start(ctx context.Context, name string, attributes ...attribute.KeyValue) (context.Context, trace.Span) {
-	t := current.Load()
+// StartSpan begins a span. Call it only for a request that is Sampled.
+func StartSpan(ctx context.Context, name string, attributes ...attribute.KeyValue) (context.Context, trace.Span) {
+	t := currentTracer.Load()
 	if t == nil {
 		return ctx, trace.SpanFromContext(context.Background())
 	}
 	return (*t).Start(ctx, name, trace.WithAttributes(attributes...))
 }
 
-// End ends a span, and marks it as failed if err is not nil.
-func End(span trace.Span, err error) {
+// EndSpan ends a span, and marks it as failed if err is not nil.
+func EndSpan(span trace.Span, err error) {
 	if err != nil {
 		span.SetStatus(codes.Error, err.Error())
 	}
 	span.End()
 }
 
-// Past records a span for work that has already finished, given the work's start and end times. It
+// RecordPastSpan records a span for work that has already finished, given the work's start and end times. It
 // does nothing if either time is unset.
-func Past(ctx context.Context, name string, from, to time.Time, attributes ...attribute.KeyValue) {
-	t := current.Load()
+func RecordPastSpan(ctx context.Context, name string, from, to time.Time, attributes ...attribute.KeyValue) {
+	t := currentTracer.Load()
 	if t == nil || from.IsZero() || to.Before(from) {
 		return
 	}
@@ -57,19 +57,19 @@ func Past(ctx context.Context, name string, from, to time.Time, attributes ...at
 	span.End(trace.WithTimestamp(to))
 }
 
-// ParentBytes is the length of what AppendParent appends.
-const ParentBytes = len(trace.TraceID{}) + len(trace.SpanID{}) + 1
+// ParentSpanBytes is the length of what AppendParentSpan appends.
+const ParentSpanBytes = len(trace.TraceID{}) + len(trace.SpanID{}) + 1
 
-// AppendParent appends the encoded span context of ctx, for a request forwarded to another member.
-func AppendParent(b []byte, ctx context.Context) []byte {
+// AppendParentSpan appends the encoded span context of ctx, for a request forwarded to another member.
+func AppendParentSpan(b []byte, ctx context.Context) []byte {
 	sc := trace.SpanContextFromContext(ctx)
 	id, span := sc.TraceID(), sc.SpanID()
 	return append(append(append(b, id[:]...), span[:]...), byte(sc.TraceFlags()))
 }
 
-// WithParent adds a span context from AppendParent to ctx. Invalid input is ignored.
-func WithParent(ctx context.Context, b []byte) context.Context {
-	if len(b) != ParentBytes {
+// WithParentSpan adds a span context from AppendParentSpan to ctx. Invalid input is ignored.
+func WithParentSpan(ctx context.Context, b []byte) context.Context {
+	if len(b) != ParentSpanBytes {
 		return ctx
 	}
 	var c trace.SpanContextConfig

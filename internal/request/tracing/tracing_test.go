@@ -13,36 +13,36 @@ import (
 )
 
 func TestDisabledTracingDoesNotAllocate(t *testing.T) {
-	Enable(nil)
+	EnableTracing(nil)
 	ctx := context.WithValue(context.Background(), testing.TB(t), 1)
 	require.Zero(t, testing.AllocsPerRun(100, func() {
 		if Sampled(ctx) {
 			t.Fatal("sampled although tracing is off")
 		}
 	}))
-	_, span := Start(ctx, "x")
-	End(span, nil)
-	Past(ctx, "x", time.Now(), time.Now())
+	_, span := StartSpan(ctx, "x")
+	EndSpan(span, nil)
+	RecordPastSpan(ctx, "x", time.Now(), time.Now())
 }
 
 func TestSpansOfForwardedRequestShareOneTrace(t *testing.T) {
 	recorder := tracetest.NewSpanRecorder()
 	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(recorder))
-	Enable(provider.Tracer("test"))
-	defer Enable(nil)
+	EnableTracing(provider.Tracer("test"))
+	defer EnableTracing(nil)
 	require.False(t, Sampled(context.Background()), "a request without a span of its call")
 	ctx, root := provider.Tracer("test").Start(context.Background(), "call")
 	require.True(t, Sampled(ctx))
-	ctx, forward := Start(ctx, "router.forward")
-	b := AppendParent(nil, ctx)
-	require.Len(t, b, ParentBytes)
+	ctx, forward := StartSpan(ctx, "router.forward")
+	b := AppendParentSpan(nil, ctx)
+	require.Len(t, b, ParentSpanBytes)
 
-	there := WithParent(context.Background(), b)
+	there := WithParentSpan(context.Background(), b)
 	require.True(t, Sampled(there))
 	began := time.Now()
-	Past(there, "shard.evaluate", began, began.Add(time.Millisecond))
-	Past(there, "never", time.Time{}, began)
-	End(forward, errors.New("lost"))
+	RecordPastSpan(there, "shard.evaluate", began, began.Add(time.Millisecond))
+	RecordPastSpan(there, "never", time.Time{}, began)
+	EndSpan(forward, errors.New("lost"))
 	root.End()
 
 	spans := recorder.Ended()
@@ -54,6 +54,6 @@ func TestSpansOfForwardedRequestShareOneTrace(t *testing.T) {
 	for _, s := range spans {
 		require.Equal(t, root.SpanContext().TraceID(), s.SpanContext().TraceID())
 	}
-	require.False(t, Sampled(WithParent(context.Background(), make([]byte, ParentBytes))), "no valid span")
-	require.False(t, trace.SpanContextFromContext(WithParent(context.Background(), b[:5])).IsValid())
+	require.False(t, Sampled(WithParentSpan(context.Background(), make([]byte, ParentSpanBytes))), "no valid span")
+	require.False(t, trace.SpanContextFromContext(WithParentSpan(context.Background(), b[:5])).IsValid())
 }

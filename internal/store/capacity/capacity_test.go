@@ -14,7 +14,7 @@ type disk = replication.Disk
 
 // cluster returns a cluster with three replicas and the members 1, 2 and so on. zones is empty, or
 // has one letter per member.
-func cluster(zones string, disks ...disk) *Cluster {
+func cluster(zones string, disks ...disk) *Capacity {
 	layout, space := Layout{Replicas: 3, Shards: []*kvdpb.Descriptor{{}}}, replication.NewSpace()
 	for i, d := range disks {
 		m := &kvdpb.Member{Id: uint64(i + 1), Name: "m"}
@@ -23,14 +23,14 @@ func cluster(zones string, disks ...disk) *Cluster {
 		}
 		layout.Members, space.Disks[m.Id] = append(layout.Members, m), d
 	}
-	return New(layout, space)
+	return NewCapacity(layout, space)
 }
 
 func TestRemainingSpace(t *testing.T) {
 	small, large, shared := disk{Free: 300}, disk{Free: 9000}, disk{Free: 1200, FileSystem: 7}
 	used := small.With(100)
 	for name, c := range map[string]struct {
-		*Cluster
+		*Capacity
 		want int64
 	}{
 		"the smallest of three": {cluster("", small, large, large), 300},
@@ -89,7 +89,7 @@ func TestSurplusCausesNoMoves(t *testing.T) {
 
 // receiving returns a cluster whose member 1 has a disk of 1,000 bytes and 300 bytes of data. It
 // receives a shard of 100 bytes, whose copy has 450 bytes. Member 2 is 75% full.
-func receiving(done int64) *Cluster {
+func receiving(done int64) *Capacity {
 	layout := Layout{
 		Replicas: 3, Members: []*kvdpb.Member{{Id: 1}, {Id: 2}},
 		Shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: []*kvdpb.Replica{{Replica: 4, Member: 1, Joining: true}}}},
@@ -100,7 +100,7 @@ func receiving(done int64) *Cluster {
 		StoreBytes: 300, Disks: []*kvdpb.DiskRoom{{Free: 700 - done}},
 		Copies: []*kvdpb.ReplicaCopy{{Shard: 2, DoneBytes: done, TotalBytes: 450}},
 	})
-	return New(layout, space)
+	return NewCapacity(layout, space)
 }
 
 func TestOversizedCopyInProgressCausesNoMoves(t *testing.T) {
@@ -114,7 +114,7 @@ func TestSurplusCountsIfThereIsNoSpaceToFreeIt(t *testing.T) {
 	pressure := func(largestShard int64) float64 {
 		space := replication.NewSpace()
 		space.Shards[2], space.Disks[1] = largestShard, disk{Free: 30, Stored: 450, Surplus: 520}
-		return New(Layout{Replicas: 3, Members: []*kvdpb.Member{{Id: 1}}}, space).Pressure(1)
+		return NewCapacity(Layout{Replicas: 3, Members: []*kvdpb.Member{{Id: 1}}}, space).Pressure(1)
 	}
 	require.Zero(t, pressure(20))
 	require.Greater(t, pressure(40), 0.9)
@@ -158,7 +158,7 @@ func TestNoCopyFitsThatItsReceiverWouldReject(t *testing.T) {
 	const free, reserve = 30 << 20, 20 << 20
 	space := replication.NewSpace()
 	space.AddReport(1, &kvdpb.MemberReport{Disks: []*kvdpb.DiskRoom{{Free: free, Reserve: reserve}}})
-	spare := free - reserve - copyspace.Margin(reserve)
+	spare := free - reserve - copyspace.CopyMargin(reserve)
 	require.True(t, cluster("", space.Disks[1]).Fits(1, Item{Bytes: spare}))
 	require.False(t, cluster("", space.Disks[1]).Fits(1, Item{Bytes: spare + 1}))
 }
@@ -178,7 +178,7 @@ func TestTenantsCountWhereverTheirMembersAre(t *testing.T) {
 		space.Tenants = map[uint32]int64{7: 300}
 		space.Disks[1], space.Disks[2], space.Disks[3] = disk{Free: 900}, disk{Free: 900}, disk{Free: 100}
 		members := []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}, {Id: 3, Name: "m3"}}
-		c := New(Layout{Replicas: 3, Members: members, Tenants: []*kvdpb.Tenant{tenant}}, space)
+		c := NewCapacity(Layout{Replicas: 3, Members: members, Tenants: []*kvdpb.Tenant{tenant}}, space)
 		require.EqualValues(t, 300, c.Stored(), name)
 		require.Positive(t, c.Shortfall(4), name)
 		require.Equal(t, states[4] != gone, c.TenantBytes(4) == 300, name)

@@ -20,12 +20,12 @@ type Layout struct {
 	RemovalWaits bool
 }
 
-// Cluster holds the space of all members, including the effect of the copies in progress.
-type Cluster struct {
+// Capacity holds the space of all members, including the effect of the copies in progress.
+type Capacity struct {
 	layout Layout
 	space  *replication.Space
 	// members omits the members that were not measured.
-	members map[uint64]*member
+	members map[uint64]*memberSpace
 	// stored is the result of Stored, and shards is the part of it that is not in tenants. Planned
 	// moves change neither.
 	stored, shards int64
@@ -37,15 +37,15 @@ type Cluster struct {
 	blocked *bool
 }
 
-type member struct {
+type memberSpace struct {
 	// disk is shared by all members on one file system. quota is nil if the member has none.
 	disk, quota *account
 	// stored is the size of the member's replicas as its quota counts them, and tenants is the
 	// measured size of its tenant members.
 	stored, tenants int64
-	// margin is Disk.Margin. items is the number of replicas and tenant members that have arrived.
-	margin int64
-	items  int
+	// fullnessMargin is Disk.Margin. items is the number of replicas and tenant members that have arrived.
+	fullnessMargin int64
+	items          int
 }
 
 // account is the use of one file system or quota, in bytes.
@@ -72,9 +72,9 @@ type Item struct {
 // reserve. That is twice the default reserve.
 const lowDivisor, maxLow = 10, 2 << 30
 
-// New combines a measurement with a layout, which may be newer.
-func New(layout Layout, space *replication.Space) *Cluster {
-	c := &Cluster{layout: layout, space: space, members: make(map[uint64]*member, len(layout.Members))}
+// NewCapacity combines a measurement with a layout, which may be newer.
+func NewCapacity(layout Layout, space *replication.Space) *Capacity {
+	c := &Capacity{layout: layout, space: space, members: make(map[uint64]*memberSpace, len(layout.Members))}
 	c.addMembers()
 	c.addShards()
 	c.addTenants()
@@ -84,7 +84,7 @@ func New(layout Layout, space *replication.Space) *Cluster {
 	return c
 }
 
-func (c *Cluster) addMembers() {
+func (c *Capacity) addMembers() {
 	// Directories with their own quotas are on one file system, but report different sizes.
 	type fileSystem struct {
 		id    uint64
@@ -104,7 +104,7 @@ func (c *Cluster) addMembers() {
 		if d.FileSystem == 0 || shared[key] == nil {
 			shared[key] = &account{size: d.Free, low: min(d.Total/lowDivisor, maxLow)}
 		}
-		m := &member{disk: shared[key], stored: d.Stored, margin: d.Margin}
+		m := &memberSpace{disk: shared[key], stored: d.Stored, fullnessMargin: d.Margin}
 		m.disk.size += data
 		m.disk.data += data
 		m.disk.arrivingSurplus += d.ArrivingSurplus
@@ -118,7 +118,7 @@ func (c *Cluster) addMembers() {
 	}
 }
 
-func (c *Cluster) addShards() {
+func (c *Capacity) addShards() {
 	for _, d := range c.layout.Shards {
 		size, replaced := c.space.Shards[d.Shard], d.Changing().GetReplaces()
 		for _, r := range d.Replicas {
@@ -141,26 +141,26 @@ func (c *Cluster) addShards() {
 	}
 }
 
-func (c *Cluster) addTenants() {
+func (c *Capacity) addTenants() {
 	measured := map[uint32]*kvdpb.Tenant{}
 	for _, t := range c.space.Records {
 		measured[t.Number] = t
 	}
 	for _, t := range c.layout.Tenants {
 		item, before := c.Tenant(t.Number), cmp.Or(measured[t.Number], t).Seats
-		for i, seat := range t.Seats {
-			m := c.members[seat.Host]
+		for i, tenantMember := range t.Seats {
+			m := c.members[tenantMember.Host]
 			held := i < len(before) && (before[i].State == kvdpb.Seat_SEATED || before[i].State == kvdpb.Seat_LEAVING)
-			if m == nil || !held && seat.State == kvdpb.Seat_GONE {
+			if m == nil || !held && tenantMember.State == kvdpb.Seat_GONE {
 				continue
 			}
 			if held {
 				m.disk.size += item.Bytes
 				m.tenants += item.Bytes
 			}
-			c.Add(seat.Host, item)
-			if seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE {
-				c.Remove(seat.Host, item)
+			c.Add(tenantMember.Host, item)
+			if tenantMember.State == kvdpb.Seat_LEAVING || tenantMember.State == kvdpb.Seat_GONE {
+				c.Remove(tenantMember.Host, item)
 			} else if held {
 				m.items++
 			}
@@ -169,15 +169,15 @@ func (c *Cluster) addTenants() {
 }
 
 // Shard returns a replica of a shard. Its size is 0 if it is unknown.
-func (c *Cluster) Shard(id uint64) Item { return Item{Bytes: c.space.Shards[id]} }
+func (c *Capacity) Shard(id uint64) Item { return Item{Bytes: c.space.Shards[id]} }
 
 // Tenant returns a member of a tenant. Its size is 0 if it is unknown.
-func (c *Cluster) Tenant(number uint32) Item {
+func (c *Capacity) Tenant(number uint32) Item {
 	return Item{Bytes: c.space.Tenants[number], Tenant: true}
 }
 
 // Add records that a member will receive an item.
-func (c *Cluster) Add(id uint64, item Item) {
+func (c *Capacity) Add(id uint64, item Item) {
 	c.eachAccount(id, item, func(a *account) { a.data, a.items = a.data+item.Bytes, a.items+1 })
 	if m := c.members[id]; m != nil && !item.Tenant {
 		m.stored += item.Bytes
@@ -185,12 +185,12 @@ func (c *Cluster) Add(id uint64, item Item) {
 }
 
 // Remove records that an item will leave a member.
-func (c *Cluster) Remove(id uint64, item Item) {
+func (c *Capacity) Remove(id uint64, item Item) {
 	c.eachAccount(id, item, func(a *account) { a.leaving, a.items = a.leaving+item.Bytes, a.items-1 })
 }
 
 // eachAccount calls f for each of a member's accounts that the item counts toward.
-func (c *Cluster) eachAccount(id uint64, item Item, f func(*account)) {
+func (c *Capacity) eachAccount(id uint64, item Item, f func(*account)) {
 	if m := c.members[id]; m != nil {
 		f(m.disk)
 		if m.quota != nil && !item.Tenant {
@@ -200,13 +200,13 @@ func (c *Cluster) eachAccount(id uint64, item Item, f func(*account)) {
 }
 
 // TenantBytes returns the size of the tenant members on a host.
-func (c *Cluster) TenantBytes(id uint64) (bytes int64) {
+func (c *Capacity) TenantBytes(id uint64) (bytes int64) {
 	if m := c.members[id]; m != nil {
 		return m.tenants
 	}
 	for _, t := range c.layout.Tenants {
-		for _, seat := range t.Seats {
-			if seat.Host == id && (seat.State == kvdpb.Seat_SEATED || seat.State == kvdpb.Seat_LEAVING) {
+		for _, tenantMember := range t.Seats {
+			if tenantMember.Host == id && (tenantMember.State == kvdpb.Seat_SEATED || tenantMember.State == kvdpb.Seat_LEAVING) {
 				bytes += c.space.Tenants[t.Number]
 			}
 		}
@@ -215,16 +215,16 @@ func (c *Cluster) TenantBytes(id uint64) (bytes int64) {
 }
 
 // Measured reports whether a member's space is known.
-func (c *Cluster) Measured(id uint64) bool { return c.members[id] != nil }
+func (c *Capacity) Measured(id uint64) bool { return c.members[id] != nil }
 
 // After returns a member's space once the copies in progress and the given item have arrived. It is
 // zero for a member that was not measured.
-func (c *Cluster) After(id uint64, item Item) replication.Disk {
+func (c *Capacity) After(id uint64, item Item) replication.Disk {
 	m := c.members[id]
 	if m == nil {
 		return replication.Disk{}
 	}
-	d := replication.Disk{Free: m.disk.size - m.disk.data, Stored: m.stored, Margin: m.margin}
+	d := replication.Disk{Free: m.disk.size - m.disk.data, Stored: m.stored, Margin: m.fullnessMargin}
 	if item.Tenant {
 		d.Stored = m.disk.data
 	} else if m.quota != nil {

@@ -11,7 +11,7 @@
 //
 // # Invariants
 //
-//   - No copy takes the space that its receiver keeps for writes. [Cluster.Fits] defines that
+//   - No copy takes the space that its receiver keeps for writes. [Capacity.Fits] defines that
 //     space, and includes the receiver's own check.
 //   - A move for space leaves the receiver less full than the giver was, by a margin. So the sorted
 //     list of all fullness values falls with each move, and moves never form a cycle.

@@ -13,10 +13,10 @@ import (
 const minTenantCopies = 3
 
 // Stored returns the size of the data on disk, including tenants and counting one replica.
-func (c *Cluster) Stored() int64 { return c.stored }
+func (c *Capacity) Stored() int64 { return c.stored }
 
 // sumShards returns the size of one replica of all shards.
-func (c *Cluster) sumShards() int64 {
+func (c *Capacity) sumShards() int64 {
 	var reported, shards int64
 	var each []int64
 	for id := range c.members {
@@ -41,7 +41,7 @@ func (c *Cluster) sumShards() int64 {
 
 // sumTenantCopies returns the size of all members that the tenants need. That includes the members
 // that are missing, or are still on a host that is being removed.
-func (c *Cluster) sumTenantCopies() (bytes int64) {
+func (c *Capacity) sumTenantCopies() (bytes int64) {
 	hosts := 0
 	for _, m := range c.layout.Members {
 		if !m.Learner && m.Name != "" {
@@ -50,8 +50,8 @@ func (c *Cluster) sumTenantCopies() (bytes int64) {
 	}
 	for _, t := range c.layout.Tenants {
 		copies := 0
-		for _, seat := range t.Seats {
-			if seat.State == kvdpb.Seat_SEATED || seat.State == kvdpb.Seat_JOINING {
+		for _, tenantMember := range t.Seats {
+			if tenantMember.State == kvdpb.Seat_SEATED || tenantMember.State == kvdpb.Seat_JOINING {
 				copies++
 			}
 		}
@@ -63,7 +63,7 @@ func (c *Cluster) sumTenantCopies() (bytes int64) {
 // ReplicaLimit returns the highest replica count for which the members have the space, in any zone.
 // It is 0 if that is unknown, or if every member could hold a replica of all data. It is never
 // lower than the count that all shards already have.
-func (c *Cluster) ReplicaLimit() int {
+func (c *Capacity) ReplicaLimit() int {
 	zones, members := c.sizes(c.forCopies, nil)
 	var tenants int64
 	for _, t := range c.layout.Tenants {
@@ -88,8 +88,8 @@ func (c *Cluster) ReplicaLimit() int {
 
 // Remaining returns how much Stored could grow if the replicas were placed ideally, while they stay
 // spread over the zones. known is false unless all members that can hold replicas were measured.
-func (c *Cluster) Remaining() (bytes int64, known bool) {
-	zones, members := c.sizes(func(_ *member, a *account) int64 { return a.size }, nil)
+func (c *Capacity) Remaining() (bytes int64, known bool) {
+	zones, members := c.sizes(func(_ *memberSpace, a *account) int64 { return a.size }, nil)
 	if members == 0 {
 		return 0, false
 	}
@@ -106,7 +106,7 @@ func (c *Cluster) Remaining() (bytes int64, known bool) {
 
 // Shortfall returns how many bytes of a member's data fit on no other member, in any zone. It is 0
 // if that is unknown, or if the member's removal lowers the replica count and so copies nothing.
-func (c *Cluster) Shortfall(id uint64) int64 {
+func (c *Capacity) Shortfall(id uint64) int64 {
 	zones, members := c.sizes(c.forCopies, []uint64{id})
 	if members < c.layout.Replicas {
 		return 0
@@ -120,7 +120,7 @@ func (c *Cluster) Shortfall(id uint64) int64 {
 
 // RepairShortfall returns how many bytes repair could not place if the given members failed. It is
 // 0 if that is unknown, or if every member already has a replica of every shard.
-func (c *Cluster) RepairShortfall(failed []uint64) int64 {
+func (c *Capacity) RepairShortfall(failed []uint64) int64 {
 	zones, members := c.sizes(c.forCopies, failed)
 	if _, all := c.sizes(c.forCopies, nil); all <= c.layout.Replicas {
 		return 0
@@ -129,7 +129,7 @@ func (c *Cluster) RepairShortfall(failed []uint64) int64 {
 }
 
 // Largest returns the n members that can hold the most data. It omits learners.
-func (c *Cluster) Largest(n int) []uint64 {
+func (c *Capacity) Largest(n int) []uint64 {
 	sizes := map[uint64]int64{}
 	for _, listed := range c.layout.Members {
 		if m := c.members[listed.Id]; m != nil && !listed.Learner {
@@ -141,15 +141,15 @@ func (c *Cluster) Largest(n int) []uint64 {
 }
 
 // missing returns how many bytes of that many replicas of all data exceed the given sizes.
-func (c *Cluster) missing(zones [][]int64, replicas int) int64 {
+func (c *Capacity) missing(zones [][]int64, replicas int) int64 {
 	return max(c.Stored()*int64(replicas)-usable(slices.Concat(zones...), c.Stored()), 0)
 }
 
 // limit returns how much data one of a member's accounts can hold.
-type limit func(m *member, a *account) int64
+type limit func(m *memberSpace, a *account) int64
 
 // size returns how much data a member can hold if that many members share its disk.
-func (c *Cluster) size(m *member, of limit, sharing int64) int64 {
+func (c *Capacity) size(m *memberSpace, of limit, sharing int64) int64 {
 	size := max(of(m, m.disk)+m.disk.surplus, 0) / sharing
 	if m.quota != nil {
 		size = min(size, of(m, m.quota)+m.tenants)
@@ -159,8 +159,8 @@ func (c *Cluster) size(m *member, of limit, sharing int64) int64 {
 
 // sizes returns how much data each member that is not in except can hold, grouped by zone. A member
 // without a zone is its own zone. The result is empty if any size is unknown.
-func (c *Cluster) sizes(of limit, except []uint64) (zones [][]int64, members int) {
-	var grouped [][]*member
+func (c *Capacity) sizes(of limit, except []uint64) (zones [][]int64, members int) {
+	var grouped [][]*memberSpace
 	index, sharing := map[string]int{}, map[*account]int64{}
 	for _, listed := range c.layout.Members {
 		if slices.Contains(except, listed.Id) || listed.Learner || listed.Name == "" {

@@ -21,14 +21,14 @@ func (g *group) confirm() error {
 	ctx, cancel := context.WithTimeout(g.ctx, g.c.cfg.Timeout)
 	defer cancel()
 	grant, err := g.c.cfg.Sequencer.Current(ctx)
-	if auth := g.txns[0].Auth; err == nil && auth != grant.Stamp.AuthVersion && auth != ownership.AuthExempt {
+	if auth := g.txns[0].Auth; err == nil && auth != grant.Reading.AuthVersion && auth != ownership.AuthExempt {
 		err = ownership.ErrOldAuth
 	}
 	if err != nil {
 		return g.abandon(err)
 	}
 	step := &kvdpb.PartRequest_Confirm{Confirm: &kvdpb.PartConfirm{
-		Revision: grant.First, SeqEpoch: grant.Stamp.SeqEpoch, Reading: int64(grant.Stamp.Reading),
+		Revision: grant.First, SeqEpoch: grant.Reading.SeqEpoch, Reading: int64(grant.Reading.Reading),
 	}}
 	errs := make(chan error, len(g.shards))
 	g.remoteFirst(func(p *participant) {
@@ -157,7 +157,7 @@ func (p *participant) encode(revisions overlay.Assigned) []byte {
 // stageAgain finds the outcome of a part whose first response, reply or err, did not confirm it. It
 // prefers sending the part again to an abort, which would leave a gap in the revisions.
 func (g *group) stageAgain(ctx context.Context, p *participant, m *kvdpb.PartRequest, reply *kvdpb.PartReply, err error) outcome {
-	delay, giveUp := backoff.New(minRetryDelay, maxRetryDelay), time.Now().Add(g.c.stallTimeout())
+	delay, giveUp := backoff.NewBackoff(minRetryDelay, maxRetryDelay), time.Now().Add(g.c.stallTimeout())
 	for err != nil && g.cluster.Delivery(err) == NotSent {
 		if g.cluster.Owner(p.id) != p.owner.member || time.Now().After(giveUp) || !delay.Wait(ctx) {
 			return neverStaged

@@ -96,7 +96,8 @@ func (g *group) refused(x *txn, p *participant) error {
 	// A transaction must not keep its latches in healthy shards while it waits for a failed one. If
 	// the shard is merely slow or busy, expiredLocked limits the wait.
 	if !p.stalled && p.acquireErr != nil {
-		if x.leaveSet(); x.req == nil {
+		x.leaveSet()
+		if x.req == nil {
 			return ErrRetry
 		}
 	}

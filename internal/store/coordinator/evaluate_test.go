@@ -109,7 +109,7 @@ func TestGroupsMatchSerialExecution(t *testing.T) {
 }
 
 func compareWithSerialExecution(t *testing.T, localShards string) {
-	random := testseed.Shared(testseed.New(t))
+	random := testseed.SharedRand(testseed.NewSeed(t))
 	withCluster(t, func(t *testing.T, f *cluster) {
 		for _, shard := range localShards {
 			f.owners[shard].Store(1)

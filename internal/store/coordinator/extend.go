@@ -25,7 +25,7 @@ func (g *group) extend(mayAddShards bool) bool {
 		}
 	}
 	// An owner reads the added keys during the call, which may wait for the disk.
-	workers.Each(extended, func(help func()) { go help() }, g.extendShard)
+	workers.ParallelEach(extended, func(help func()) { go help() }, g.extendShard)
 	if len(g.shards) == reserved {
 		return false
 	}

@@ -222,7 +222,8 @@ func (f *cluster) execute(s step) (*kvdpb.PartReply, error) {
 	case "scan":
 		scan := s.GetScan()
 		reply.Values = f.readLocked([]*kvdpb.KeyAccess{{Start: scan.Start, End: scan.End, Values: !scan.KeysOnly}})
-		if reply.Count = int64(len(reply.Values)); scan.Descending {
+		reply.Count = int64(len(reply.Values))
+		if scan.Descending {
 			slices.Reverse(reply.Values)
 		}
 		reply.Values = reply.Values[:min(cmp.Or(scan.Limit, reply.Count), reply.Count)]

@@ -262,9 +262,9 @@ func (g *group) dropUnusedShards() {
 func (g *group) respond(x *txn, err error) {
 	if tracing.Sampled(x.Ctx) {
 		shard := attribute.Int64("kvd.shard", int64(x.parts[0].desc.Shard))
-		tracing.Past(x.Ctx, "shard.latch", x.began, g.acquired, shard)
-		tracing.Past(x.Ctx, "shard.evaluate", g.acquired, g.evaluated, shard)
-		tracing.Past(x.Ctx, "shard.propose", g.evaluated, time.Now(), shard)
+		tracing.RecordPastSpan(x.Ctx, "shard.latch", x.began, g.acquired, shard)
+		tracing.RecordPastSpan(x.Ctx, "shard.evaluate", g.acquired, g.evaluated, shard)
+		tracing.RecordPastSpan(x.Ctx, "shard.propose", g.evaluated, time.Now(), shard)
 	}
 	// A transaction without effects reports the revision of the state that it has read.
 	revision := g.revisions.First - 1 + int64(x.writes)

@@ -120,7 +120,8 @@ func (g *group) evaluateJoined(x *txn, reached int64) bool {
 	if p.used == 0 || g.revisions.Count == 0 || g.tryEvaluate(x, reached) != nil {
 		return false
 	}
-	if p.joined = append(p.joined, x); p.applied == nil {
+	p.joined = append(p.joined, x)
+	if p.applied == nil {
 		p.applied = make(chan error, 1)
 	}
 	return true

@@ -56,7 +56,7 @@ func (s *latchSet) run(txns []*txn) {
 	} else {
 		s.end()
 		txns[0].refusals++
-		timeutil.Sleep(s.c.cfg.Ctx, backoff.Delay(minRetryDelay, maxRetryDelay, txns[0].refusals))
+		timeutil.Sleep(s.c.cfg.Ctx, backoff.BackoffDelay(minRetryDelay, maxRetryDelay, txns[0].refusals))
 	}
 	s.c.requeue(txns...)
 }

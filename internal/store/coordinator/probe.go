@@ -45,8 +45,8 @@ func (g *group) awaitShard(p *participant) {
 	// g.ctx lasts while the Acquire step waits for its response.
 	for try := 0; p.stalled && g.ctx.Err() == nil || c.awaits(p.id); try++ {
 		// A short timeout finds the successor of a silent owner. It grows for slow owners.
-		if !timeutil.Sleep(ctx, backoff.Delay(minRetryDelay, maxRetryDelay, g.refusals+try)) ||
-			c.probe(ctx, p, backoff.Delay(c.stallTimeout(), c.cfg.Timeout, try)) {
+		if !timeutil.Sleep(ctx, backoff.BackoffDelay(minRetryDelay, maxRetryDelay, g.refusals+try)) ||
+			c.probe(ctx, p, backoff.BackoffDelay(c.stallTimeout(), c.cfg.Timeout, try)) {
 			return
 		}
 	}

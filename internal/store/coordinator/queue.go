@@ -41,7 +41,7 @@ func (c *Coordinator) admit(x *txn) {
 		x.tracked = appendWrittenKeys(make([]uint64, 0, len(x.parts)), x.req)
 	}
 	c.mu.Lock()
-	if err := c.checkRoomLocked(x); err != nil {
+	if err := c.checkCapacityLocked(x); err != nil {
 		c.mu.Unlock()
 		x.Done(nil, 0, err)
 		return
@@ -59,8 +59,8 @@ func (c *Coordinator) admit(x *txn) {
 	}
 }
 
-// checkRoomLocked returns an error if x must not enter the queue.
-func (c *Coordinator) checkRoomLocked(x *txn) error {
+// checkCapacityLocked returns an error if x must not enter the queue.
+func (c *Coordinator) checkCapacityLocked(x *txn) error {
 	full := c.mu.admitted >= maxAdmitted || c.mu.admittedBytes+x.size > maxAdmittedBytes
 	switch _, stalled := c.busyLocked(x, x.began); {
 	case x.joins && (full || stalled):
@@ -181,7 +181,8 @@ func (c *Coordinator) dispatch() {
 	c.mu.dispatching = false
 	c.mu.Unlock()
 	all := c.newGroup()
-	if c.fill(all, func(uint64) bool { return true }); len(all.txns) == 0 {
+	c.fill(all, func(uint64) bool { return true })
+	if len(all.txns) == 0 {
 		return
 	}
 	groups := all.partition()

@@ -75,7 +75,8 @@ func (o *ownerKeys) Range(ctx context.Context, span keyspace.Span, opts mvcc.Ran
 			if err != nil {
 				return err
 			}
-			if keys, truncated = reply.Values, reply.More; opts.Desc {
+			keys, truncated = reply.Values, reply.More
+			if opts.Desc {
 				slices.Reverse(keys)
 			}
 		}

@@ -28,8 +28,8 @@ type file struct {
 	log      *zap.Logger
 
 	lines int
-	// damaged means that the file may lack events or end in a partial line.
-	damaged bool
+	// corrupt means that the file may lack events or end in a partial line.
+	corrupt bool
 }
 
 func (f *file) load() (events []*kvdpb.ClusterEvent) {
@@ -51,10 +51,10 @@ func (f *file) load() (events []*kvdpb.ClusterEvent) {
 		} else if e.UnixMicros > 0 {
 			events = append(events, e)
 		}
-		f.damaged = !bytes.HasSuffix(line, []byte("\n"))
+		f.corrupt = !bytes.HasSuffix(line, []byte("\n"))
 	}
 	if err != nil {
-		f.damaged = true
+		f.corrupt = true
 		f.log.Warn("could not read all saved events", zap.String("path", f.path), zap.Error(err))
 	}
 	return events
@@ -70,18 +70,18 @@ func (f *file) save(events []*kvdpb.ClusterEvent) {
 		defer unsyncedSaves.Unlock()
 	}
 	write := f.append
-	if f.lines += len(events); f.damaged || f.lines >= f.maxLines {
+	if f.lines += len(events); f.corrupt || f.lines >= f.maxLines {
 		events = f.all()
-		f.lines, write = len(events), func(content []byte) error { return durable.WriteFile(f.path, content) }
+		f.lines, write = len(events), func(content []byte) error { return durable.WriteAtomically(f.path, content) }
 	}
 	content, err := encode(events)
 	if err == nil {
 		err = write(content)
 	}
-	if err != nil && !f.damaged {
+	if err != nil && !f.corrupt {
 		f.log.Warn("could not save events; retrying with the next event", zap.String("path", f.path), zap.Error(err))
 	}
-	f.damaged = err != nil
+	f.corrupt = err != nil
 }
 
 func encode(events []*kvdpb.ClusterEvent) (content []byte, err error) {

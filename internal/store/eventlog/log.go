@@ -64,7 +64,7 @@ func Open(cfg Config) *Log {
 	l.unshared = queue{limit: cfg.Keep, drain: cfg.Share}
 	saved := l.file.load()
 	if cfg.Discard && len(saved) > 0 {
-		saved, l.file.damaged = nil, true
+		saved, l.file.corrupt = nil, true
 	}
 	for _, e := range saved {
 		l.insert(e)

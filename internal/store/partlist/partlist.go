@@ -47,7 +47,8 @@ func walk(packed []byte, fn func(Participant)) bool {
 		p := Participant{Key: packed[:size:size]}
 		packed = packed[size:]
 		p.Generation = number()
-		if p.Epoch = number(); !ok {
+		p.Epoch = number()
+		if !ok {
 			return false
 		}
 		fn(p)

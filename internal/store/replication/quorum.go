@@ -30,7 +30,8 @@ func HasQuorumWithout(replicas []*kvdpb.Replica, removed uint64, include func(*k
 		if r.NonVoting || removed != 0 && r.Replica == removed {
 			continue
 		}
-		if voters++; include(r) {
+		voters++
+		if include(r) {
 			n++
 		}
 	}

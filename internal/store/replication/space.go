@@ -59,7 +59,7 @@ func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 	if len(report.Disks) > 0 {
 		d := report.Disks[0] // the disk of the data directory
 		disk.Free, disk.Total, disk.FileSystem = min(d.Free-d.Reserve, Unlimited), d.Total, d.FileSystem
-		disk.Margin = copyspace.Margin(d.Reserve)
+		disk.Margin = copyspace.CopyMargin(d.Reserve)
 	}
 	for _, d := range report.Disks {
 		// Until both the data disk and the WAL disk have 1.25 times their reserve, the member
@@ -78,7 +78,7 @@ func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 		disk.Surplus += max(c.DoneBytes-size, 0)
 		disk.ArrivingSurplus += max(c.TotalBytes-max(c.DoneBytes, size), 0)
 		// The receiver has the last word, because only it knows the size of the copy's files.
-		rejected := strings.Contains(c.Waiting, copyspace.ErrNoSpace.Error())
+		rejected := strings.Contains(c.Waiting, copyspace.ErrNoSpaceForCopy.Error())
 		s.Stuck[key] = c.Stalled || rejected || c.Waiting != "" && !disk.With(max(c.TotalBytes, size)-c.DoneBytes).Accepts()
 	}
 	s.Disks[member] = disk

@@ -47,7 +47,7 @@ const copiesPerReceiver = 4
 // snapshotOf returns a snapshot for which an operator has requested a decision. The members that
 // are not alive have just disconnected, or are gone.
 func snapshotOf(v *clusterstate.View, alive, gone func(member uint64) bool) Snapshot {
-	snap := Snapshot{View: v, Down: map[uint64]time.Duration{}, Asked: true}
+	snap := Snapshot{View: v, Down: map[uint64]time.Duration{}, Requested: true}
 	for _, id := range v.Everybody() {
 		if gone(id) {
 			snap.Down[id] = clusterstate.RepairAfter(v.Settings)
@@ -310,11 +310,11 @@ func carryOut(s *clusterstate.State, d *kvdpb.Descriptor) {
 // A tenant's initial members have no name until they have started and published it. The scheduler
 // must not remove their replicas meanwhile.
 func TestSchedulerKeepsReplicasOfTenantMembersThatHaveNotStarted(t *testing.T) {
-	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 9, Founders: 3}, nil)
+	bootstrap, err := clusterstate.TenantBootstrap(&kvdpb.Tenant{ClusterId: 9, Founders: 3}, nil)
 	require.NoError(t, err)
-	for _, m := range birth.Members {
+	for _, m := range bootstrap.Members {
 		s := clusterstate.NewState()
-		require.Equal(t, kvdpb.PlacementResult_NONE, s.Apply(clusterstate.Command(birth.Init)).Rejection)
+		require.Equal(t, kvdpb.PlacementResult_NONE, s.Apply(clusterstate.Command(bootstrap.Init)).Rejection)
 		require.Empty(t, schedule(s.View(nil, 1), func(uint64) bool { return true }, noMembers))
 		m.Name = fmt.Sprint("m", m.Id)
 	}

@@ -65,13 +65,16 @@ func (r *round) noteEvenness() {
 	if uneven && !r.uneven {
 		r.unevenSince = r.now
 	}
-	if r.uneven = uneven; uneven {
+	r.uneven = uneven
+	if uneven {
 		r.callAgain(r.unevenSince + settleFor - r.now)
 	}
 }
 
 // settled reports whether replicas may move for zones and replica counts.
-func (r *round) settled() bool { return r.snap.Asked || r.uneven && r.now-r.unevenSince >= settleFor }
+func (r *round) settled() bool {
+	return r.snap.Requested || r.uneven && r.now-r.unevenSince >= settleFor
+}
 
 // Bottlenecks returns the overloaded members that no rule can relieve, as of the last load report.
 func (s *Scheduler) Bottlenecks() []balance.Bottleneck { return slices.Clone(s.balancer.Bottlenecks()) }
@@ -93,8 +96,8 @@ type Snapshot struct {
 	Space func(fresh bool) *replication.Space
 	// Load is nil unless the members have reported their load since the last call of Decide.
 	Load *Load
-	// Asked is true if an operator has asked for the decision, which then skips settleFor.
-	Asked bool
+	// Requested is true if an operator has asked for the decision, which then skips settleFor.
+	Requested bool
 }
 
 // Load holds the members' utilization, and the shards' sizes and request rates.
@@ -126,9 +129,9 @@ func (s *Snapshot) Gone(member uint64) bool {
 	return s.downFor(member, clusterstate.RepairAfter(s.View.Settings))
 }
 
-// Plan returns the planner that assigns shard replicas to members. It ignores disk space.
-func (s *Snapshot) Plan() *scheduling.Plan {
-	p := scheduling.NewPlan(s.View, s.alive, s.Gone)
+// ShardPlan returns the planner that assigns shard replicas to members. It ignores disk space.
+func (s *Snapshot) ShardPlan() *scheduling.ShardPlan {
+	p := scheduling.NewShardPlan(s.View, s.alive, s.Gone)
 	p.MayReturn = s.MayReturn
 	return p
 }
@@ -143,8 +146,8 @@ type round struct {
 
 	// plan tracks the replica counts, the disk space and the limits on concurrent copies for all
 	// rules. placed lists the rules that were applied to it.
-	plan   *scheduling.Plan
-	placed []func(*scheduling.Plan)
+	plan   *scheduling.ShardPlan
+	placed []func(*scheduling.ShardPlan)
 	// space is the measurement that the plan uses, if any. Until fresh is true, it may be old.
 	space *replication.Space
 	fresh bool
@@ -154,7 +157,7 @@ type round struct {
 }
 
 func (s *Scheduler) newRound(snap *Snapshot, now time.Duration) *round {
-	r := &round{Scheduler: s, snap: snap, now: now, occupied: map[uint64]bool{}, stepped: map[uint64]bool{}, fresh: snap.Asked}
+	r := &round{Scheduler: s, snap: snap, now: now, occupied: map[uint64]bool{}, stepped: map[uint64]bool{}, fresh: snap.Requested}
 	for _, op := range s.table {
 		for _, shard := range op.Shards {
 			r.occupied[shard] = true
@@ -165,7 +168,7 @@ func (s *Scheduler) newRound(snap *Snapshot, now time.Duration) *round {
 }
 
 func (r *round) newPlan() {
-	r.plan, r.space = r.snap.Plan(), nil
+	r.plan, r.space = r.snap.ShardPlan(), nil
 	r.plan.Held, r.plan.Occupied = r.held, r.occupied
 	if r.snap.Space != nil {
 		r.plan.Space = func() *replication.Space {
@@ -181,13 +184,15 @@ func (r *round) newPlan() {
 }
 
 // place applies a rule of package scheduling, and starts its commands.
-func (r *round) place(rule func(*scheduling.Plan)) {
+func (r *round) place(rule func(*scheduling.ShardPlan)) {
 	plan, before := r.plan, len(r.plan.Commands())
 	r.placed = append(r.placed, rule)
-	if rule(plan); len(plan.Commands()) == before {
+	rule(plan)
+	if len(plan.Commands()) == before {
 		return
 	}
-	if r.refresh(); r.plan == plan {
+	r.refresh()
+	if r.plan == plan {
 		r.startCommands(before)
 	}
 }
@@ -198,7 +203,8 @@ func (r *round) refresh() {
 	if r.fresh {
 		return
 	}
-	if r.fresh = true; r.space == nil {
+	r.fresh = true
+	if r.space == nil {
 		return
 	}
 	r.newPlan()

@@ -73,14 +73,14 @@ func (r *round) listForeign() (all []*kvdpb.ScheduledOperation) {
 
 // dryRun applies the rules to a copy of the scheduler, and returns their plan. It skips settleFor,
 // and accepts an old measurement of disk space.
-func (r *round) dryRun() *scheduling.Plan {
+func (r *round) dryRun() *scheduling.ShardPlan {
 	dry, snap := &Scheduler{held: r.held}, *r.snap
 	for _, op := range r.table {
 		if op.Kind != Tenant { // it holds no shard, and retire would modify its lists
 			dry.table = append(dry.table, new(*op))
 		}
 	}
-	snap.Load, snap.Asked = nil, true
+	snap.Load, snap.Requested = nil, true
 	if snap.Space != nil {
 		snap.Space = func(bool) *replication.Space { return r.snap.Space(false) }
 	}
@@ -135,7 +135,7 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 		// have no such need while repair is off.
 		gone := r.snap.Gone(m.Id)
 		shards := !gone && slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool { return d.VoterOn(m.Id) != nil })
-		if tenants := (!gone || !repairs) && v.SeatsOn(m.Id) > 0; !shards && !tenants {
+		if tenants := (!gone || !repairs) && v.TenantMembersOn(m.Id) > 0; !shards && !tenants {
 			continue
 		}
 		waiting := fmt.Sprintf("repairs begin after %v (repair-after-seconds)", clusterstate.RepairAfter(v.Settings))

@@ -46,19 +46,19 @@ func (r *round) cancelCopies() {
 			}
 		}
 	}
-	r.place((*scheduling.Plan).CancelStuck)
+	r.place((*scheduling.ShardPlan).CancelStuck)
 }
 
 // repair gives every shard its replica count on running members.
-func (r *round) repair() { r.place((*scheduling.Plan).Repair) }
+func (r *round) repair() { r.place((*scheduling.ShardPlan).Repair) }
 
 // relieveDisks moves replicas off the members that are short of space.
-func (r *round) relieveDisks() { r.place((*scheduling.Plan).Relieve) }
+func (r *round) relieveDisks() { r.place((*scheduling.ShardPlan).Relieve) }
 
 // spreadZones moves apart the replicas of a shard that share a zone.
 func (r *round) spreadZones() {
 	if r.settled() {
-		r.place((*scheduling.Plan).SpreadZones)
+		r.place((*scheduling.ShardPlan).SpreadZones)
 	}
 }
 
@@ -66,7 +66,7 @@ func (r *round) spreadZones() {
 // load have placed.
 func (r *round) evenCounts() {
 	if r.settled() {
-		r.place((*scheduling.Plan).EvenCounts)
+		r.place((*scheduling.ShardPlan).EvenCounts)
 	}
 }
 

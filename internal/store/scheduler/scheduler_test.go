@@ -42,7 +42,8 @@ func (c *cluster) decide() (what []string) {
 	var steps []Step
 	steps, c.next = c.Decide(c.snapshot(), c.now)
 	for _, step := range steps {
-		if what = append(what, step.Operation.What); step.Command != nil {
+		what = append(what, step.Operation.What)
+		if step.Command != nil {
 			res, _ := c.state.ApplyElastic(step.Command)
 			require.Zero(c.t, res.Rejection, res.Reason)
 			c.Report(step, res, nil)
@@ -95,7 +96,7 @@ func TestMergeHoldsItsShardsUntilItEnds(t *testing.T) {
 	_, err := c.Merge(3, 4, 0)
 	require.ErrorContains(t, err, "shard 3 is busy")
 
-	c.snap.Asked = true
+	c.snap.Requested = true
 	require.Equal(t, mergeStep, c.decide())
 	require.Empty(t, c.decide(), "replica counts are uneven, but no rule takes the merge's shards")
 	require.Equal(t, mergeStep[0]+" | ", c.list()[0])

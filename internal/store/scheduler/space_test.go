@@ -85,7 +85,7 @@ func (c *sizedCluster) snapshot() Snapshot {
 	return snap
 }
 
-func (c *sizedCluster) plan() *scheduling.Plan { return New().newRound(new(c.snapshot()), 0).plan }
+func (c *sizedCluster) plan() *scheduling.ShardPlan { return New().newRound(new(c.snapshot()), 0).plan }
 
 func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
 	return commandsOf(New().Decide(c.snapshot(), 0))
@@ -227,7 +227,8 @@ func TestRepairOfZoneLeavesSpaceForWritesAndSpreadsAgain(t *testing.T) {
 				m.Zone = string(rune('a' + id%3))
 			}
 			c.settle()
-			if c.quota = size; !quota {
+			c.quota = size
+			if !quota {
 				for id := range c.disks {
 					c.disks[id], c.quota = size, 0
 				}
@@ -264,7 +265,8 @@ func TestRemovalThatCannotFinishCopiesNothingUntilAMemberIsAdded(t *testing.T) {
 func TestMemberOfNearlyFullClusterIsReplaceableByOneOfTheSameSize(t *testing.T) {
 	for _, quota := range []int64{0, 1250, 1150} {
 		c := newSizedCluster(t, 3, 12, 1250)
-		if c.quota = quota; quota == 1150 {
+		c.quota = quota
+		if quota == 1150 {
 			c.Alarms = []*kvdpb.Alarm{{Member: 1, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_QUOTA}}
 		}
 		c.add(4, 1250, false)

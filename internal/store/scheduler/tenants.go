@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Seating returns the planner that assigns tenant members to hosts. It ignores disk space.
-func (s *Snapshot) Seating() *seating.Plan {
+// TenantPlan returns the planner that assigns tenant members to hosts. It ignores disk space.
+func (s *Snapshot) TenantPlan() *seating.TenantPlan {
 	v := s.View
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
 	var hosts []seating.Host
@@ -26,12 +26,12 @@ func (s *Snapshot) Seating() *seating.Plan {
 		lost := repairs && s.Gone(m.Id) && !v.Departs(m.Id)
 		hosts = append(hosts, seating.Host{ID: m.Id, Zone: m.Zone, Alive: s.alive(m.Id), Lost: lost})
 	}
-	return seating.ForCluster(hosts, v)
+	return seating.TenantPlanFor(hosts, v)
 }
 
-// SeatingWithSpace is like Seating, but also considers disk space if tenants may be copied.
-func (s *Snapshot) SeatingWithSpace(fresh bool) *seating.Plan {
-	p := s.Seating()
+// TenantPlanWithSpace is like TenantPlan, but also considers disk space if tenants may be copied.
+func (s *Snapshot) TenantPlanWithSpace(fresh bool) *seating.TenantPlan {
+	p := s.TenantPlan()
 	if s.Space != nil && s.View.TenantsNeedSpace() {
 		p.Capacity = s.View.Capacity(s.Space(fresh))
 	}
@@ -45,18 +45,19 @@ func (s *Snapshot) balances() bool {
 // MoveTenants returns the next records of the tenants whose members should change, and an operation
 // for each. The caller proposes the records, and reports the outcome with ReportTenants.
 func MoveTenants(snap Snapshot) (records []*kvdpb.Tenant, ops []*Operation) {
-	if len(snap.SeatingWithSpace(false).Decide(snap.balances())) == 0 {
+	if len(snap.TenantPlanWithSpace(false).Decide(snap.balances())) == 0 {
 		return nil, nil
 	}
-	plan := snap.SeatingWithSpace(true) // the measurement may have been too old to act on
+	plan := snap.TenantPlanWithSpace(true) // the measurement may have been too old to act on
 	records = plan.Decide(snap.balances())
 	for _, next := range records {
 		old := snap.View.Tenant(next.Number)
-		op := tenantOperation(&snap, next, func(member uint64, seat *kvdpb.Seat) bool {
-			was := clusterstate.SeatOf(old, member)
-			return was == nil || was.State != seat.State
+		op := tenantOperation(&snap, next, func(member uint64, tenantMember *kvdpb.Seat) bool {
+			was := clusterstate.TenantMemberOf(old, member)
+			return was == nil || was.State != tenantMember.State
 		})
-		if op.Reason = plan.Reason(next.Number); plan.Capacity != nil {
+		op.Reason = plan.Reason(next.Number)
+		if plan.Capacity != nil {
 			op.Bytes = plan.Capacity.Tenant(next.Number).Bytes * int64(len(op.joins))
 		}
 		ops = append(ops, op)
@@ -66,17 +67,18 @@ func MoveTenants(snap Snapshot) (records []*kvdpb.Tenant, ops []*Operation) {
 
 // tenantOperation returns the operation for those of a tenant's joining and leaving members that
 // include accepts.
-func tenantOperation(snap *Snapshot, t *kvdpb.Tenant, include func(member uint64, seat *kvdpb.Seat) bool) *Operation {
+func tenantOperation(snap *Snapshot, t *kvdpb.Tenant, include func(member uint64, tenantMember *kvdpb.Seat) bool) *Operation {
 	op := &Operation{Kind: Tenant, tenant: t.Number}
 	var from, to []string
-	for member, seat := range clusterstate.Seats(t) {
-		if seat.State == kvdpb.Seat_SEATED || !include(member, seat) {
+	for member, tenantMember := range clusterstate.TenantMembers(t) {
+		if tenantMember.State == kvdpb.Seat_SEATED || !include(member, tenantMember) {
 			continue
 		}
-		if op.TenantMembers = append(op.TenantMembers, member); seat.State == kvdpb.Seat_JOINING {
-			op.joins, to = append(op.joins, member), append(to, snap.View.Name(seat.Host))
+		op.TenantMembers = append(op.TenantMembers, member)
+		if tenantMember.State == kvdpb.Seat_JOINING {
+			op.joins, to = append(op.joins, member), append(to, snap.View.Name(tenantMember.Host))
 		} else {
-			op.leaves, from = append(op.leaves, member), append(from, snap.View.Name(seat.Host))
+			op.leaves, from = append(op.leaves, member), append(from, snap.View.Name(tenantMember.Host))
 		}
 	}
 	switch name, from, to := eventlog.Tenant(t), strings.Join(from, " and "), strings.Join(to, " and "); {
@@ -94,7 +96,8 @@ func tenantOperation(snap *Snapshot, t *kvdpb.Tenant, include func(member uint64
 // failed. Later snapshots must include the proposed records.
 func (s *Scheduler) ReportTenants(ops []*Operation, err error, now time.Duration) {
 	for _, op := range ops {
-		if op.Began, s.table = now, append(s.table, op); err != nil {
+		op.Began, s.table = now, append(s.table, op)
+		if err != nil {
 			s.end(op, err)
 		}
 	}
@@ -112,7 +115,7 @@ func (op *Operation) tenantOutcome(snap *Snapshot) (over bool, err error) {
 		return true, errTenantPurged
 	}
 	in := func(state kvdpb.Seat_State) func(uint64) bool {
-		return func(member uint64) bool { return clusterstate.SeatOf(t, member).GetState() == state }
+		return func(member uint64) bool { return clusterstate.TenantMemberOf(t, member).GetState() == state }
 	}
 	op.joins, op.leaves = slices.DeleteFunc(op.joins, in(kvdpb.Seat_SEATED)), slices.DeleteFunc(op.leaves, in(kvdpb.Seat_GONE))
 	switch {
@@ -127,12 +130,12 @@ func (op *Operation) tenantOutcome(snap *Snapshot) (over bool, err error) {
 // tenantObstacle returns why a tenant's operation has stopped, or "".
 func (r *round) tenantObstacle(op *Operation) string {
 	for _, member := range op.joins {
-		switch seat := clusterstate.SeatOf(r.snap.View.Tenant(op.tenant), member); {
-		case seat.GetState() != kvdpb.Seat_JOINING:
-		case !r.snap.alive(seat.Host):
-			return r.snap.View.Name(seat.Host) + " is down"
-		case seat.AwaitsPromotion && r.snap.View.Member(seat.Host).GetLearner():
-			return r.snap.View.Name(seat.Host) + " has the data, but is still a learner"
+		switch tenantMember := clusterstate.TenantMemberOf(r.snap.View.Tenant(op.tenant), member); {
+		case tenantMember.GetState() != kvdpb.Seat_JOINING:
+		case !r.snap.alive(tenantMember.Host):
+			return r.snap.View.Name(tenantMember.Host) + " is down"
+		case tenantMember.AwaitsPromotion && r.snap.View.Member(tenantMember.Host).GetLearner():
+			return r.snap.View.Name(tenantMember.Host) + " has the data, but is still a learner"
 		}
 	}
 	return ""
@@ -161,7 +164,7 @@ func (r *round) listTenantNeeds() (all []*kvdpb.ScheduledOperation) {
 		return nil
 	}
 	groups, counts := map[[2]string]*kvdpb.ScheduledOperation{}, map[*kvdpb.ScheduledOperation]int{}
-	for _, need := range r.snap.SeatingWithSpace(false).Needs(r.snap.balances()) {
+	for _, need := range r.snap.TenantPlanWithSpace(false).Needs(r.snap.balances()) {
 		key := [2]string{need.Reason, need.Obstacle}
 		if groups[key] == nil {
 			groups[key] = &kvdpb.ScheduledOperation{What: "change the members of " + eventlog.Tenant(need.Tenant),

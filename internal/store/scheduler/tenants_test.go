@@ -45,11 +45,11 @@ func (c *cluster) moveTenant() *Operation {
 	return ops[0]
 }
 
-// setSeat changes the state of the tenant's member on a host, and lets the scheduler see it.
-func (c *cluster) setSeat(host uint64, state kvdpb.Seat_State) {
+// setTenantMember changes the state of the tenant's member on a host, and lets the scheduler see it.
+func (c *cluster) setTenantMember(host uint64, state kvdpb.Seat_State) {
 	next := clusterstate.NextVersion(c.snapshot().View.Tenant(1))
-	_, seat := clusterstate.SeatOn(next, host)
-	seat.State, seat.Replica = state, host
+	_, tenantMember := clusterstate.TenantMemberOn(next, host)
+	tenantMember.State, tenantMember.Replica = state, host
 	c.putTenants(next)
 	c.decide()
 }
@@ -62,9 +62,9 @@ func TestTenantMoveIsOneOperation(t *testing.T) {
 	require.Equal(t, tenantMove+" | ", c.list()[0])
 	require.NotContains(t, c.list()[1:], tenantMove+" | ")
 
-	c.setSeat(4, kvdpb.Seat_SEATED)
+	c.setTenantMember(4, kvdpb.Seat_SEATED)
 	require.False(t, op.Ended, "the old member has yet to leave")
-	c.setSeat(3, kvdpb.Seat_GONE)
+	c.setTenantMember(3, kvdpb.Seat_GONE)
 	require.Contains(t, c.TakeEnded(), op)
 	require.NoError(t, op.Err)
 }
@@ -77,7 +77,7 @@ func TestTenantMoveOutlivesItsLeaderAndFailsWithItsReceiver(t *testing.T) {
 
 	c.Scheduler, c.snap.Down[4] = leader, 0
 	require.Contains(t, c.list(), tenantMove+" | m4 is down")
-	c.setSeat(4, kvdpb.Seat_LEAVING)
+	c.setTenantMember(4, kvdpb.Seat_LEAVING)
 	require.ErrorIs(t, op.Err, errCanceled)
 }
 

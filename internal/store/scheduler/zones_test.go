@@ -48,7 +48,7 @@ func (z *zoned) snapshot() *Snapshot {
 	return new(snapshotOf(z.View(nil, 1), allMembers, func(m uint64) bool { return z.down[m] }))
 }
 
-func (z *zoned) plan() *scheduling.Plan { return z.snapshot().Plan() }
+func (z *zoned) plan() *scheduling.ShardPlan { return z.snapshot().ShardPlan() }
 
 func (z *zoned) decide() []*kvdpb.PlacementCommand { return commandsOf(New().Decide(*z.snapshot(), 0)) }
 
@@ -128,7 +128,7 @@ func TestReplicasMoveAcrossZonesOnlyWhenBalancingIsAllowed(t *testing.T) {
 	z := newZoned(t, "aabc", 1, 2, 3)
 	require.False(t, z.plan().Even())
 	automatic := z.snapshot()
-	automatic.Asked = false
+	automatic.Requested = false
 	require.Empty(t, commandsOf(New().Decide(*automatic, 0)), "a merge may be bringing replicas together")
 	z.Elastic.Settings = &kvdpb.ClusterSettings{Repair: proto.Bool(false), BalanceReplicas: proto.Bool(false)}
 	z.Changed()

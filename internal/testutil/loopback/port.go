@@ -34,17 +34,17 @@ func (p *Port) Release() {
 	}
 }
 
-// Reserve finds a free port that no other test process will choose until it is released.
-func Reserve() (*Port, error) {
-	row, err := ReserveRow(1)
+// ReservePort finds a free port that no other test process will choose until it is released.
+func ReservePort() (*Port, error) {
+	row, err := ReservePorts(1)
 	if err != nil {
 		return nil, err
 	}
 	return row[0], nil
 }
 
-// ReserveRow reserves n consecutive ports.
-func ReserveRow(n int) ([]*Port, error) {
+// ReservePorts reserves n consecutive ports.
+func ReservePorts(n int) ([]*Port, error) {
 	dir := filepath.Join(os.TempDir(), fmt.Sprintf("kvd-test-ports-%d", os.Getuid()))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("reserving a port: %w", err)
@@ -86,10 +86,10 @@ func hold(dir string, number int) (*Port, error) {
 	return &Port{Number: number, lock: lock}, nil
 }
 
-// Address reserves a loopback port until the test ends, and returns it as host:port.
-func Address(t testing.TB) string {
+// LoopbackAddress reserves a loopback port until the test ends, and returns it as host:port.
+func LoopbackAddress(t testing.TB) string {
 	t.Helper()
-	p, err := Reserve()
+	p, err := ReservePort()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 func TestReservedPortsAreDistinctAndCanBeBoundRepeatedly(t *testing.T) {
 	seen := map[string]bool{}
 	for range 50 {
-		a := Address(t)
+		a := LoopbackAddress(t)
 		if seen[a] {
 			t.Fatalf("%s was given twice", a)
 		}

@@ -27,16 +27,16 @@ type Cert struct {
 // NewCA creates a self-signed certificate authority, which can also serve the given hosts.
 func NewCA(t testing.TB, name string, hosts ...string) *Cert {
 	t.Helper()
-	return create(t, nil, name, hosts)
+	return createCert(t, nil, name, hosts)
 }
 
 // Issue creates a certificate for host names or IP addresses that is signed by ca.
 func (ca *Cert) Issue(t testing.TB, name string, hosts ...string) *Cert {
 	t.Helper()
-	return create(t, ca, name, hosts)
+	return createCert(t, ca, name, hosts)
 }
 
-func create(t testing.TB, ca *Cert, name string, hosts []string) *Cert {
+func createCert(t testing.TB, ca *Cert, name string, hosts []string) *Cert {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	template := &x509.Certificate{

@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Func is a grpc.ClientConnInterface that handles each unary call. A nil Func behaves like a member
+// ConnFunc is a grpc.ClientConnInterface that handles each unary call. A nil ConnFunc behaves like a member
 // that does not have the method.
-type Func func(ctx context.Context, req any) (proto.Message, error)
+type ConnFunc func(ctx context.Context, req any) (proto.Message, error)
 
 // Invoke calls f and copies its response into reply.
-func (f Func) Invoke(ctx context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
+func (f ConnFunc) Invoke(ctx context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
 	if f == nil {
 		return status.Error(codes.Unimplemented, "unknown method "+method)
 	}
@@ -26,6 +26,6 @@ func (f Func) Invoke(ctx context.Context, method string, req, reply any, _ ...gr
 }
 
 // NewStream always fails.
-func (Func) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+func (ConnFunc) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, status.Error(codes.Unimplemented, "the fake connection has no streams")
 }

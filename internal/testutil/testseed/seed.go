@@ -8,25 +8,25 @@ import (
 	"testing"
 )
 
-const variable = "KVD_SEED"
+const seedVariable = "KVD_SEED"
 
-// New logs and returns the value of KVD_SEED, or a random seed if that is not set. Call it once per
+// NewSeed logs and returns the value of KVD_SEED, or a random seed if that is not set. Call it once per
 // test, because the variable can repeat only one seed.
-func New(t testing.TB) uint64 {
+func NewSeed(t testing.TB) uint64 {
 	t.Helper()
 	seed := rand.Uint64()
-	if text := os.Getenv(variable); text != "" {
+	if text := os.Getenv(seedVariable); text != "" {
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatalf("%s must be an unsigned integer: %v", variable, err)
+			t.Fatalf("%s must be an unsigned integer: %v", seedVariable, err)
 		}
 	}
-	t.Logf("to repeat this test's random choices, set %s=%d", variable, seed)
+	t.Logf("to repeat this test's random choices, set %s=%d", seedVariable, seed)
 	return seed
 }
 
-// Shared returns a generator that is safe for concurrent use.
-func Shared(seed uint64) *rand.Rand {
+// SharedRand returns a generator that is safe for concurrent use.
+func SharedRand(seed uint64) *rand.Rand {
 	return rand.New(&lockedSource{source: rand.NewPCG(seed, 0)})
 }
 

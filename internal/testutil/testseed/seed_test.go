@@ -18,10 +18,10 @@ func (r *logRecorder) Logf(format string, args ...any) { r.line = fmt.Sprintf(fo
 func TestLoggedSeedRepeatsTheRun(t *testing.T) {
 	t.Setenv("KVD_SEED", "")
 	log := &logRecorder{TB: t}
-	first := Shared(New(log)).Perm(100)
-	require.NotEqual(t, first, Shared(New(t)).Perm(100))
+	first := SharedRand(NewSeed(log)).Perm(100)
+	require.NotEqual(t, first, SharedRand(NewSeed(t)).Perm(100))
 
 	_, logged, _ := strings.Cut(log.line, "KVD_SEED=")
 	t.Setenv("KVD_SEED", logged)
-	require.Equal(t, first, Shared(New(t)).Perm(100))
+	require.Equal(t, first, SharedRand(NewSeed(t)).Perm(100))
 }

@@ -26,7 +26,8 @@ type lostAppend struct{ leader, term uint64 }
 // the previous connection may have been lost.
 func (l *Link) requireConnection(b Batch) Batch {
 	since, err := l.chain.cfg.Mesh.Connected(b.Member, peer.ChannelRaft)
-	if b.Err = err; err != nil {
+	b.Err = err
+	if err != nil {
 		l.SendFailed(b)
 	} else if since != l.since {
 		*l = *l.chain.NewLink()

@@ -39,10 +39,10 @@ type Tracker struct {
 	// announced is set while the leader's heartbeats carry SleepMark, which tells the group to
 	// sleep.
 	announced atomic.Bool
-	// asked and agreed are bit sets of followers. asked has the followers that were sent a
+	// queried and agreed are bit sets of followers. asked has the followers that were sent a
 	// heartbeat since the leader's last tick. agreed has the followers whose response carried
 	// SleepMark.
-	asked, agreed atomic.Uint64
+	queried, agreed atomic.Uint64
 }
 
 // Decision tells the code that delivers Raft ticks what to do with a replica at the current tick.
@@ -66,7 +66,8 @@ func (t *Tracker) Step(now, election uint64, role Role, hostOverloaded bool) Dec
 	// Check for clients only if the replica is quiescent, because the callback t.Unattended takes a
 	// lock.
 	canSleep := rule.state.Quiescent() && t.Unattended != nil && t.Unattended()
-	if t.canSleep.Store(canSleep); canSleep {
+	t.canSleep.Store(canSleep)
+	if canSleep {
 		rule = (c | noClients).rule()
 	} else {
 		t.announced.Store(false)
@@ -102,7 +103,7 @@ func (t *Tracker) conditions(now, election uint64, role Role, hostOverloaded boo
 // BeforeLeaderTick decides whether the heartbeats of the leader's next tick tell the group to
 // sleep. They do if the leader can sleep and all followers have agreed.
 func (t *Tracker) BeforeLeaderTick() {
-	asked, agreed := t.asked.Swap(0), t.agreed.Swap(0)
+	asked, agreed := t.queried.Swap(0), t.agreed.Swap(0)
 	t.announced.Store(t.canSleep.Load() && asked != 0 && asked == agreed)
 }
 
@@ -121,7 +122,7 @@ func bitOf(replica uint64) uint64 { return 1 << (replica % 64) }
 func (t *Tracker) Sending(m *raftpb.Message) {
 	mark := t.canSleep.Load()
 	if m.Type == raftpb.Heartbeat {
-		t.asked.Or(bitOf(m.To))
+		t.queried.Or(bitOf(m.To))
 		mark = t.announced.Load()
 	}
 	if mark {

@@ -118,7 +118,7 @@ func (l *Link) Accepted() {
 // These are the requests that were sent after this member accepted the peer's current connection.
 // An older request may have been executed, so it stays pending until the connections close.
 func (l *Link) left() {
-	l.closedUntil.Store(monotime.After(maxPeerShutdown))
+	l.closedUntil.Store(monotime.MonoAfter(maxPeerShutdown))
 	var calls []*Call
 	l.mu.Lock()
 	for id, c := range l.mu.calls {
@@ -141,7 +141,7 @@ func (l *Link) left() {
 // after it restarts.
 func (l *Link) gone() {
 	if until := l.closedUntil.Load(); until != 0 {
-		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(peerShutdownLinger)))
+		l.closedUntil.CompareAndSwap(until, min(until, monotime.MonoAfter(peerShutdownLinger)))
 	}
 }
 
@@ -157,7 +157,7 @@ func (l *Link) closed() bool {
 	if until == 0 {
 		return false
 	}
-	if monotime.Now() < until {
+	if monotime.MonoNow() < until {
 		return true
 	}
 	l.closedUntil.CompareAndSwap(until, 0)

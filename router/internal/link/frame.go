@@ -72,8 +72,8 @@ type RequestFrame struct {
 	// limit.
 	Timeout time.Duration
 	ReadRev int64
-	Stamp   ownership.Stamp
-	// Parent identifies the gateway's trace span (see tracing.AppendParent), if the request is
+	Reading ownership.Reading
+	// Parent identifies the gateway's trace span (see tracing.AppendParentSpan), if the request is
 	// traced.
 	Parent []byte
 	// Auth is the auth version under which the client's permissions were checked.
@@ -98,7 +98,7 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	if f.ReadRev > 0 {
 		flags |= flagReadRev
 	}
-	if len(f.Parent) == tracing.ParentBytes {
+	if len(f.Parent) == tracing.ParentSpanBytes {
 		flags |= flagTraced
 	}
 	if f.Auth != 0 {
@@ -115,11 +115,11 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	b = binary.AppendUvarint(b, uint64(max(f.Timeout, 0)/time.Millisecond))
 	if f.ReadRev > 0 {
 		b = binary.AppendUvarint(b, uint64(f.ReadRev))
-		b = binary.AppendUvarint(b, f.Stamp.SeqEpoch)
-		b = binary.AppendVarint(b, int64(f.Stamp.Reading))
-		b = binary.AppendUvarint(b, f.Stamp.MapVersion)
-		b = binary.AppendUvarint(b, f.Stamp.AuthVersion)
-		b = binary.AppendVarint(b, f.Stamp.CompactRevision)
+		b = binary.AppendUvarint(b, f.Reading.SeqEpoch)
+		b = binary.AppendVarint(b, int64(f.Reading.Reading))
+		b = binary.AppendUvarint(b, f.Reading.MapVersion)
+		b = binary.AppendUvarint(b, f.Reading.AuthVersion)
+		b = binary.AppendVarint(b, f.Reading.CompactRevision)
 	}
 	if flags&flagTraced != 0 {
 		b = append(b, f.Parent...)
@@ -179,20 +179,20 @@ func DecodeRequestFrame(b []byte) (f RequestFrame, err error) {
 	f.Timeout = time.Duration(min(ms, uint64(time.Hour/time.Millisecond))) * time.Millisecond
 	if flags&flagReadRev != 0 {
 		f.ReadRev = int64(r.uvarint())
-		f.Stamp.SeqEpoch = r.uvarint()
-		f.Stamp.Reading = time.Duration(r.varint())
-		f.Stamp.MapVersion = r.uvarint()
-		f.Stamp.AuthVersion = r.uvarint()
-		f.Stamp.CompactRevision = r.varint()
+		f.Reading.SeqEpoch = r.uvarint()
+		f.Reading.Reading = time.Duration(r.varint())
+		f.Reading.MapVersion = r.uvarint()
+		f.Reading.AuthVersion = r.uvarint()
+		f.Reading.CompactRevision = r.varint()
 		if f.ReadRev <= 0 {
 			r.bad = true
 		}
 	}
 	if flags&flagTraced != 0 {
-		if len(r.b) < tracing.ParentBytes {
+		if len(r.b) < tracing.ParentSpanBytes {
 			r.bad = true
 		} else {
-			f.Parent, r.b = r.b[:tracing.ParentBytes], r.b[tracing.ParentBytes:]
+			f.Parent, r.b = r.b[:tracing.ParentSpanBytes], r.b[tracing.ParentSpanBytes:]
 		}
 	}
 	if flags&flagAuth != 0 {

@@ -21,7 +21,7 @@ func unchanged(err error) error { return err }
 
 func TestRouterFramesSurviveEncodingRoundTrip(t *testing.T) {
 	q := RequestFrame{ID: 1 << 63, Op: OpTxn, Confirm: true, Shard: 300, Timeout: 7 * time.Second, ReadRev: 1 << 40,
-		Stamp: ownership.Stamp{SeqEpoch: 3, Reading: -4 * time.Second, MapVersion: 5, AuthVersion: 6, CompactRevision: 7}, Auth: 8, Body: []byte("body")}
+		Reading: ownership.Reading{SeqEpoch: 3, Reading: -4 * time.Second, MapVersion: 5, AuthVersion: 6, CompactRevision: 7}, Auth: 8, Body: []byte("body")}
 	got, err := DecodeRequestFrame(AppendRequestFrame(nil, &q))
 	require.NoError(t, err)
 	require.Equal(t, q, got)
@@ -29,7 +29,7 @@ func TestRouterFramesSurviveEncodingRoundTrip(t *testing.T) {
 		_, err = DecodeRequestFrame(AppendRequestFrame(nil, &RequestFrame{Op: op}))
 		require.ErrorIs(t, err, want)
 	}
-	q.Parent = bytes.Repeat([]byte{7}, tracing.ParentBytes)
+	q.Parent = bytes.Repeat([]byte{7}, tracing.ParentSpanBytes)
 	whole := AppendRequestFrame(nil, &q)
 	got, err = DecodeRequestFrame(whole)
 	require.NoError(t, err)
@@ -81,7 +81,7 @@ func TestRouterFramesSurviveEncodingRoundTrip(t *testing.T) {
 
 func FuzzFrames(f *testing.F) {
 	f.Add(AppendRequestFrame(nil, &RequestFrame{Op: OpPut, ReadRev: 5, Body: []byte{1}}))
-	f.Add(AppendRequestFrame(nil, &RequestFrame{Op: OpPut, Parent: make([]byte, tracing.ParentBytes), Body: []byte{1}}))
+	f.Add(AppendRequestFrame(nil, &RequestFrame{Op: OpPut, Parent: make([]byte, tracing.ParentSpanBytes), Body: []byte{1}}))
 	f.Add(AppendReplyHead(nil, 1, &shard.Reply{Revision: 3}))
 	f.Add(AppendReplyError(nil, 1, &shard.WrongRangeError{Shard: 1, Descriptors: []*kvdpb.Descriptor{{Shard: 3}}}, unchanged))
 	f.Add(AppendReplyError(nil, 1, &shard.AmbiguousError{Cause: ErrFrame}, unchanged))

@@ -34,7 +34,7 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 	from := source{Node: c.Placement, Member: c, c: c}
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
-		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
+		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.ActiveAlarms()) },
 		Alone:  b.alone, SpareBytes: c.Host.SpareBytes, Logger: c.Log.Named("backup"),
 	})
 	if err != nil {
@@ -82,7 +82,7 @@ type source struct {
 // Replica returns the local replica of a shard. It hides a replica that has diverged, so that its
 // data cannot get into a snapshot.
 func (s source) Replica(id uint64) (*shard.Replica, bool) {
-	if s.c.Fenced(id) {
+	if s.c.Quarantined(id) {
 		return nil, false
 	}
 	return s.c.Manager.Replica(id)

@@ -36,7 +36,7 @@ func (r *capacity) check(ctx context.Context, members []uint64) error {
 	var wg sync.WaitGroup
 	refusals := make([]string, len(members))
 	for i, id := range members {
-		wg.Go(func() { refusals[i] = r.ask(ctx, id) })
+		wg.Go(func() { refusals[i] = r.refusal(ctx, id) })
 	}
 	wg.Wait()
 	for i, reason := range refusals {
@@ -48,9 +48,9 @@ func (r *capacity) check(ctx context.Context, members []uint64) error {
 	return nil
 }
 
-// ask returns the reason why a member cannot take another shard. It returns "" if the member can
+// refusal returns the reason why a member cannot take another shard. It returns "" if the member can
 // take one or does not respond.
-func (r *capacity) ask(ctx context.Context, member uint64) string {
+func (r *capacity) refusal(ctx context.Context, member uint64) string {
 	if member == r.member {
 		return r.localRefusal()
 	}

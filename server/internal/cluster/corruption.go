@@ -34,7 +34,7 @@ type containedMachine struct {
 func (m containedMachine) contain(err error) error {
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		m.onCorrupt(err)
-		return fmt.Errorf("%w: %w", multiraft.ErrBroken, err)
+		return fmt.Errorf("%w: %w", multiraft.ErrFailed, err)
 	}
 	return err
 }

@@ -257,5 +257,5 @@ func (s *Membership) reject(what string, id uint64, err error) error {
 // own, without a client request. action is the name of the RPC with which a client would make the
 // same change.
 func (c *Cluster) AuditOwnChange(action string, member uint64) {
-	audit.Log(context.Background(), c.Log, audit.Entry{Action: "Cluster/" + action, Target: fmt.Sprintf("%x", member), Member: c.Config.Name})
+	audit.LogAudit(context.Background(), c.Log, audit.AuditEntry{Action: "Cluster/" + action, Target: fmt.Sprintf("%x", member), Member: c.Config.Name})
 }

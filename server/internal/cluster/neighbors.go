@@ -13,7 +13,7 @@ func (c *Cluster) shareProtection() {
 	}
 	c.Calls.OnNotify(delayNotification, c.Admission.Delayed)
 	c.Admission.Announce = func() {
-		for member := range clusterstate.Seats(c.Tenant()) {
+		for member := range clusterstate.TenantMembers(c.Tenant()) {
 			if member != c.Identity.Member {
 				c.Calls.Notify(member, delayNotification)
 			}

@@ -74,9 +74,9 @@ func (c *Cluster) Alive(member uint64) bool {
 // Conn returns a gRPC connection to another member.
 func (c *Cluster) Conn(member uint64) (grpc.ClientConnInterface, error) { return c.Mesh.Client(member) }
 
-// Ask is like Conn, but the returned connection sends some small, frequent RPCs over the mesh's
+// QueryConn is like Conn, but the returned connection sends some small, frequent RPCs over the mesh's
 // request channel instead of the gRPC connection.
-func (c *Cluster) Ask(member uint64) (grpc.ClientConnInterface, error) {
+func (c *Cluster) QueryConn(member uint64) (grpc.ClientConnInterface, error) {
 	conn, err := c.Conn(member)
 	if err != nil {
 		return nil, err

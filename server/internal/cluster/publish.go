@@ -23,7 +23,7 @@ func (c *Cluster) Join(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer joined()
-	if c.Tenant == nil && c.Identity.Birth != nil {
+	if c.Tenant == nil && c.Identity.Bootstrap != nil {
 		wg.Go(func() { c.recordMissedLevel(waiting) })
 	}
 	wg.Go(func() { c.explainBarrier(waiting) })
@@ -69,7 +69,7 @@ const missedLevelInterval = 500 * time.Millisecond
 // first served (see joining.MissedLevel). It returns once that cannot apply, or when ctx ends.
 func (c *Cluster) recordMissedLevel(ctx context.Context) {
 	unused := func() bool {
-		stamp := c.Host.Dir.Stamp()
+		stamp := c.Host.Dir.Identity()
 		return stamp.Level < version.Level7 && len(stamp.PeerURLs) == 0 && !joining.HasServed(c.Placement.View().Peer(c.Identity.Member))
 	}
 	// An ordinary bootstrap must make no gRPC call (see peer.Probe).
@@ -81,7 +81,7 @@ func (c *Cluster) recordMissedLevel(ctx context.Context) {
 		if !slices.ContainsFunc(c.Host.Mesh.Peers(), rejects) {
 			continue
 		}
-		if level := joining.MissedLevel(ctx, c.Config, c.Identity.Birth, c.Identity.Member); level > c.LevelMark.Level() && unused() {
+		if level := joining.MissedLevel(ctx, c.Config, c.Identity.Bootstrap, c.Identity.Member); level > c.LevelMark.Level() && unused() {
 			c.Log.Info("the cluster has started without this member; joining it at its level", zap.Uint32("cluster-level", uint32(level)))
 			c.LogError("mark the data directory with the cluster's level", c.LevelMark.Raise(level))
 		}

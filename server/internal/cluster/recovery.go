@@ -33,7 +33,8 @@ const (
 // begins again.
 func (c *Cluster) FollowUpOnRecovery() {
 	f, err := forcenew.ReadFollowup(c.Dir)
-	if c.LogError("follow up on the recovery", err); f == nil {
+	c.LogError("follow up on the recovery", err)
+	if f == nil {
 		return
 	}
 	c.Go(func(ctx context.Context) {
@@ -51,7 +52,8 @@ func (c *Cluster) persist(ctx context.Context, step func(context.Context) error)
 	for {
 		attempt, cancel := context.WithTimeout(ctx, c.Config.RequestTimeout())
 		err := step(attempt)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return true
 		}
 		c.Log.Debug("retrying a step after the recovery", zap.Error(err))
@@ -103,7 +105,8 @@ func (c *Cluster) repairLeases(ctx context.Context) bool {
 				return false
 			}
 		}
-		if from = nil; page.More {
+		from = nil
+		if page.More {
 			from = append(page.Kvs[len(page.Kvs)-1].Key, 0)
 		}
 	}

@@ -52,12 +52,12 @@ func (t *replicaTable) superseded(claim *kvdpb.AnnouncedClaim) {
 	}
 }
 
-// Fenced reports whether the local replica of a shard must not serve: it has diverged from the
+// Quarantined reports whether the local replica of a shard must not serve: it has diverged from the
 // other replicas, or it is corrupt or outdated by a full disk and the others can serve in its
 // place.
-func (c *Cluster) Fenced(id uint64) bool {
+func (c *Cluster) Quarantined(id uint64) bool {
 	m := c.replicas.manager.Load()
-	return c.Placement.View().Corrupt(id, c.Identity.Member) || m != nil && m.Fenced(id) || c.bypassed(id)
+	return c.Placement.View().Corrupt(id, c.Identity.Member) || m != nil && m.Quarantined(id) || c.bypassed(id)
 }
 
 // Paused reports whether the local replica of a shard takes no writes because the disk is full.
@@ -71,7 +71,7 @@ func (c *Cluster) bypassed(id uint64) bool {
 func (c *Cluster) Stores() (all []*mvcc.Store) {
 	if m := c.replicas.manager.Load(); m != nil {
 		m.Each(func(r *shard.Replica) bool {
-			if store := r.Store(); store != nil && r.Broken() == nil {
+			if store := r.Store(); store != nil && r.Failed() == nil {
 				all = append(all, store)
 			}
 			return true

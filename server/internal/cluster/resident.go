@@ -43,8 +43,8 @@ func (r *resident) Home(shard, replica uint64) (host uint64, known bool) {
 func (r *resident) memberOf(v *clusterstate.View, shard, replica uint64) (member uint64, known bool) {
 	if shard == placement.Shard {
 		members := v.Members
-		if len(members) == 0 && r.identity.Birth != nil {
-			members = r.identity.Birth.Members
+		if len(members) == 0 && r.identity.Bootstrap != nil {
+			members = r.identity.Bootstrap.Members
 		}
 		for _, other := range members {
 			if other.Replica == replica {

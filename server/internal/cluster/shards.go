@@ -32,9 +32,9 @@ func (c *Cluster) openShards() (err error) {
 	c.Router = router.New(router.Config{
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
 		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember, SequencerClaimed: c.Placement.SequencerClaimed,
-		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
+		Mesh: c.Mesh, RequestConn: c.QueryConn, Connected: c.connected, Near: state.zoneReplicas, Quarantined: c.Quarantined,
 		Members: func() []*kvdpb.Member { return state.View().Members }, Report: c.Reports.Request,
-		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby,
+		AuthOff: c.Auth.Off, NoCapacity: capacity.localRefusal, Standby: state.standby,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
 		Forget: c.Forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
 		OwnerLearned: func(id uint64) { c.Hub.OwnerChanged(id) }, Superseded: c.replicas.superseded,
@@ -45,7 +45,7 @@ func (c *Cluster) openShards() (err error) {
 	c.Router.Register(c.Calls)
 	c.Hub = watch.NewHub(watch.Config{
 		MemberID: self, Stores: &c.replicas, Resolver: c.Router, Owner: c.Router.Owner, Revisions: c.Placement, Peers: c.Mesh,
-		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Fenced: c.Fenced,
+		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Quarantined: c.Quarantined,
 		ProgressInterval: c.Config.WatchProgressNotifyInterval, RingBytes: c.WatchRingBytes, Memory: c.Memory,
 		AwaitTurn: c.Admission.AwaitStreamRead, Election: c.Config.ElectionTimeout, Logger: c.Log.Named("watch"),
 	})
@@ -58,9 +58,9 @@ func (c *Cluster) openShards() (err error) {
 		Raft: c.Groups, Bind: func(id uint64) shard.Raft { return shard.Bind(c.Host.Raft, c.Groups.ID(id)) },
 		Placement: state, Sequencer: c.Placement, Sink: sink, Txns: txns, Level: c.Level,
 		Leases: leases, Standby: state.leasesFrozen,
-		Alive: c.Alive, Leaves: c.Placement.Leaves, Strained: c.Host.Raft.Strained, Ask: c.replicaStatus,
-		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness, Impairment: c.Fitness.Impairment,
-		Fencing: func(uint64) { c.Hub.MapChanged() }, Claimed: c.Router.Claimed,
+		Alive: c.Alive, Leaves: c.Placement.Leaves, Overloaded: c.Host.Raft.Overloaded, QueryReplica: c.replicaStatus,
+		CheckCapacity: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness, Impairment: c.Fitness.Impairment,
+		QuarantineChanged: func(uint64) { c.Hub.MapChanged() }, Claimed: c.Router.Claimed,
 		Changed: func(id uint64) {
 			c.Router.OwnerChanged(id)
 			c.Hub.OwnerChanged(id)
@@ -71,12 +71,12 @@ func (c *Cluster) openShards() (err error) {
 		return err
 	}
 	c.replicas.manager.Store(c.Manager)
-	c.OnClose(c.Host.OnCorruption(dir, c.Manager.Harm))
+	c.OnClose(c.Host.OnCorruption(dir, c.Manager.ReportCorruption))
 	c.OnClose(func() { c.WithTimeout(stopTimeout, "stop the replicas", c.Manager.Close) })
 	c.Operations = operations.New(operations.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
-		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
+		Alive: c.Alive, QueryReplica: c.replicaStatus, CheckCapacity: capacity.check, Logger: c.Log,
 		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay, MaxShards: c.maxShards,
 		Impaired: c.Fitness.Impaired, Reports: c.Reports,
 		Share: func(rate float64) (float64, bool) {

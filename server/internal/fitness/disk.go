@@ -80,7 +80,7 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 			d.countRelapse(now)
 		}
 		d.slow, d.lastStreak = true, d.lastSlow
-	case d.slow && !d.recent && now.Sub(d.lastStreak) >= backoff.Delay(recoveryTime, maxProbation, d.relapses):
+	case d.slow && !d.recent && now.Sub(d.lastStreak) >= backoff.BackoffDelay(recoveryTime, maxProbation, d.relapses):
 		d.slow, d.recoveredAt = false, now
 	}
 }

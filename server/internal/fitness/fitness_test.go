@@ -23,7 +23,7 @@ type testDisk struct {
 }
 
 func newTestDisk() *testDisk {
-	return &testDisk{latency: histogram.New(time.Millisecond, 14), now: time.Now()}
+	return &testDisk{latency: histogram.NewHistogram(time.Millisecond, 14), now: time.Now()}
 }
 
 // samples takes n samples with the same writes and reports whether the disk is slow afterwards.

@@ -88,9 +88,9 @@ func Run(ctx context.Context, cfg Config) error {
 // only member. It skips tenants that cannot be recovered.
 func (f *plan) tenants() (plans []*plan) {
 	for _, t := range f.state.Tenants {
-		member, seat := clusterstate.SeatOn(t, f.member)
+		member, tenantMember := clusterstate.TenantMemberOn(t, f.member)
 		one := &plan{
-			cfg: f.cfg, cluster: t.Number, tenant: t.Name, member: member, replica: seat.GetReplica(),
+			cfg: f.cfg, cluster: t.Number, tenant: t.Name, member: member, replica: tenantMember.GetReplica(),
 			dir: filepath.Join(f.cfg.Dir, datadir.TenantsName, tenantnode.DirName(t.Number, member)),
 		}
 		err := errors.New("it has no member on this host: restore a snapshot")

@@ -52,7 +52,8 @@ func newGroup(replicas []*replica) *group {
 	}
 	surest := slices.MaxFunc(candidates, func(a, b *replica) int { return cmp.Compare(a.Commit, b.Commit) })
 	healthy := slices.DeleteFunc(slices.Clone(candidates), func(r *replica) bool { return r.Problem != "" })
-	if g.best, g.commit = surest, surest.Commit; len(healthy) == 0 {
+	g.best, g.commit = surest, surest.Commit
+	if len(healthy) == 0 {
 		return g
 	}
 	surest = slices.MaxFunc(healthy, func(a, b *replica) int { return cmp.Compare(a.Commit, b.Commit) })

@@ -88,7 +88,8 @@ func (source commandSource) each(fn func(txnSteps)) error {
 			return err
 		}
 		for _, t := range batch.Txns {
-			if s.revision = t.Revision; len(t.Record) > 0 {
+			s.revision = t.Revision
+			if len(t.Record) > 0 {
 				r := &kvdpb.TxnRecord{}
 				if err := proto.Unmarshal(t.Record, r); err != nil {
 					return err
@@ -122,7 +123,8 @@ func (a *txnAudit) addShard(start []byte, stored *shardstate.State, retained, un
 	var first int64
 	err := retained.each(func(s txnSteps) {
 		first = cmp.Or(first, s.revision)
-		if a.note(s); s.merged {
+		a.note(s)
+		if s.merged {
 			a.horizon = max(a.horizon, s.revision)
 		}
 	})

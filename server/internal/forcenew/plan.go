@@ -59,7 +59,7 @@ func Names(members []*kvdpb.Member, separator string) string {
 	var names []string
 	for _, m := range members {
 		name := m.Name
-		if name == "" || printable.Line(name) != name {
+		if name == "" || printable.OneLine(name) != name {
 			name = fmt.Sprintf("%x", m.Id) // unlike an escaped name, it works as an argument
 		}
 		names = append(names, name)
@@ -104,7 +104,8 @@ func NewPlan(surveys []*kvdpb.SurveyResponse, isLost func(*kvdpb.Member) bool) (
 		if err != nil {
 			return nil, fmt.Errorf("tenant %s: %w", t.Name, err)
 		}
-		if records = append(records, next); removed {
+		records = append(records, next)
+		if removed {
 			drop = append(drop, next)
 		}
 	}
@@ -115,13 +116,13 @@ func NewPlan(surveys []*kvdpb.SurveyResponse, isLost func(*kvdpb.Member) bool) (
 func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor) (next *kvdpb.Tenant, removed bool, err error) {
 	next = clusterstate.NextVersion(t)
 	affected := false
-	for _, seat := range clusterstate.Seats(next) {
-		if hosts.members[seat.Host] == nil {
-			seat.State, affected = kvdpb.Seat_GONE, true
+	for _, tenantMember := range clusterstate.TenantMembers(next) {
+		if hosts.members[tenantMember.Host] == nil {
+			tenantMember.State, affected = kvdpb.Seat_GONE, true
 		}
 	}
 	c := newClusterPlan(t.Number, slices.DeleteFunc(found, func(s *survivor) bool {
-		member, _ := clusterstate.SeatOn(next, s.host)
+		member, _ := clusterstate.TenantMemberOn(next, s.host)
 		return member != s.Member
 	}))
 	switch {
@@ -138,14 +139,14 @@ func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor)
 	if err := c.rebuild(nil, nil); err != nil {
 		return nil, false, err
 	}
-	for member, seat := range clusterstate.Seats(next) {
+	for member, tenantMember := range clusterstate.TenantMembers(next) {
 		is := func(m *kvdpb.Member) bool { return m.Id == member }
 		switch {
-		case c.members[member] == nil && (seat.Replica != 0 || slices.ContainsFunc(peersOf(c.old), is)):
-			seat.State = kvdpb.Seat_GONE
+		case c.members[member] == nil && (tenantMember.Replica != 0 || slices.ContainsFunc(peersOf(c.old), is)):
+			tenantMember.State = kvdpb.Seat_GONE
 			c.next.Removed = append(c.next.Removed, member)
 		case slices.ContainsFunc(c.old.Departing, is) && slices.ContainsFunc(c.next.Members, is):
-			seat.State = kvdpb.Seat_SEATED
+			tenantMember.State = kvdpb.Seat_SEATED
 		}
 	}
 	return next, false, nil
@@ -175,7 +176,8 @@ func newClusterPlan(number uint32, found []*survivor) *clusterPlan {
 		if !slices.ContainsFunc(peersOf(c.old), func(m *kvdpb.Member) bool { return m.Id == s.Member && m.Replica == s.Placement.Replica }) {
 			continue // the member was removed
 		}
-		if c.members[s.Member] = s; c.leader == nil || s.Member == state.best.member {
+		c.members[s.Member] = s
+		if c.leader == nil || s.Member == state.best.member {
 			c.leader = s
 		}
 		for _, r := range s.Shards {

@@ -58,7 +58,8 @@ func (d *Disk) Followups() (n uint32, err error) {
 	clusters, err := d.clusters()
 	for _, l := range clusters {
 		there, failed := joining.Exists(filepath.Join(l.dir, followupFile))
-		if err = errors.Join(err, failed); there {
+		err = errors.Join(err, failed)
+		if there {
 			n++
 		}
 	}
@@ -88,7 +89,7 @@ func writeFile(path string, m proto.Message) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(path, b)
+	return durable.WriteAtomically(path, b)
 }
 
 func remove(path string) error {

@@ -56,8 +56,8 @@ func (g Set) HostOf(member uint64) (uint64, error) {
 	if g.Record == nil {
 		return member, nil
 	}
-	if seat := clusterstate.SeatOf(g.Record(), member); seat != nil {
-		return seat.Host, nil
+	if tenantMember := clusterstate.TenantMemberOf(g.Record(), member); tenantMember != nil {
+		return tenantMember.Host, nil
 	}
 	return 0, fmt.Errorf("the host of member %016x is not known here yet", member)
 }
@@ -67,7 +67,7 @@ func (g Set) HostOf(member uint64) (uint64, error) {
 func (g Set) members(hosts map[uint64]uint64) map[uint64]uint64 {
 	if g.Record != nil {
 		for replica, host := range hosts {
-			hosts[replica], _ = clusterstate.SeatOn(g.Record(), host)
+			hosts[replica], _ = clusterstate.TenantMemberOn(g.Record(), host)
 		}
 	}
 	return hosts

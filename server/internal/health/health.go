@@ -56,7 +56,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 		Events: c.Events, Fresh: c.Identity.Fresh, LastWrite: c.Host.Disks.LastWrite.At(),
 	}, safety.Config{
 		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
-		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
+		Conn:   c.QueryConn, Fitness: h.requestFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
 		TryDisk: h.tryDisk, Hung: h.hung, SlowSyncs: h.slowSyncs,
 	}, healthnode.Config{
 		Reports: c.Reports, Peers: c.Mesh.Peers, Decisions: c.Placement.Decisions, Bottlenecks: c.Placement.Bottlenecks,
@@ -95,8 +95,8 @@ func (h *Health) Progress() api.Storage {
 	return st
 }
 
-// askFitness returns the reports of all members that respond.
-func (h *Health) askFitness(ctx context.Context) map[uint64]*kvdpb.FitnessResponse {
+// requestFitness returns the reports of all members that respond.
+func (h *Health) requestFitness(ctx context.Context) map[uint64]*kvdpb.FitnessResponse {
 	v, timeout := h.c.Placement.View(), timeutil.ScaleTimeout(fitness.RequestTimeout, h.c.Config.ElectionTimeout)
 	received, _ := h.c.Reports.All(ctx, slices.Concat(v.Members, v.Departing), &kvdpb.SectionsRequest{Fitness: true}, timeout)
 	reports := map[uint64]*kvdpb.FitnessResponse{}

@@ -48,7 +48,7 @@ func (h *Host) expectedStores() (int, error) {
 			n++
 		}
 	}
-	if h.Identity.Fresh && h.Identity.Birth != nil {
+	if h.Identity.Fresh && h.Identity.Bootstrap != nil {
 		n = len(h.Config.InitialSplitKeys) + 1
 	}
 	return n + 1, nil

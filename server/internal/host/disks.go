@@ -28,7 +28,7 @@ type Disks struct {
 	wal string
 	// stores tracks the writes of the stores if wal is set. Otherwise a hung disk stalls the Raft
 	// log.
-	stores *stallfs.FS
+	stores *stallfs.StallFS
 	// Dirs lists the data directory and, if set, the WAL directory. ballasts holds the ballast file
 	// that reserves disk space in each of them.
 	Dirs     []string
@@ -52,7 +52,7 @@ func (h *Host) openDisks(ctx context.Context) error {
 	}
 	d := &Disks{wal: wal, Dirs: []string{h.Config.DataDir}, Health: fitness.Disk{Election: h.Config.ElectionTimeout}}
 	if wal != "" {
-		d.Dirs, d.stores = append(d.Dirs, wal), stallfs.New()
+		d.Dirs, d.stores = append(d.Dirs, wal), stallfs.NewStallFS()
 		h.markInUse(wal)
 	}
 	for _, dir := range d.Dirs {
@@ -62,7 +62,7 @@ func (h *Host) openDisks(ctx context.Context) error {
 	}
 	h.Disks = d
 	d.detach = context.AfterFunc(ctx, d.stopWaiting)
-	if h.Dir.Stamp() != nil {
+	if h.Dir.Identity() != nil {
 		d.awaitStartupSpace()
 	}
 	return context.Cause(ctx)
@@ -120,7 +120,7 @@ func (d *Disks) BallastBytes() int64 {
 }
 
 // Bytes returns the size and the free space of each disk.
-func (d *Disks) Bytes() ([]space.Disk, error) { return space.RoomWith(d.ballasts) }
+func (d *Disks) Bytes() ([]space.Disk, error) { return space.MeasureWithBallast(d.ballasts) }
 
 // Space is like Bytes, but reports a disk that is out of inodes as full while the cluster needs
 // this member for quorum.
@@ -152,12 +152,12 @@ func (d *Disks) logFS(files *descriptors.Budget) logstore.FS {
 
 // scarceFS wraps fs, or the operating system's file system if fs is nil.
 func scarceFS(fs logstore.FS, b *space.Ballast, files *descriptors.Budget) logstore.FS {
-	return retryfs.New(fs, retryfs.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
+	return retryfs.NewRetrying(fs, retryfs.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 
 // logMemtableBytes returns the size limit for the Raft log's memtable.
 func (d *Disks) logMemtableBytes() int64 {
-	disks, err := space.Room(d.Dirs[0])
+	disks, err := space.Measure(d.Dirs[0])
 	if err != nil || len(disks) != 1 {
 		return multiraft.MaxLogMemtable
 	}

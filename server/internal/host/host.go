@@ -48,7 +48,7 @@ type Host struct {
 	Raft        *multiraft.Host
 	// Heads caches the newest version of keys. Responses is the memory budget for large responses.
 	Heads     *shard.Heads
-	Responses *memlimit.Room
+	Responses *memlimit.Capacity
 	// RenewalSlots is placement.Config.RenewalSlots for all tenants.
 	RenewalSlots chan struct{}
 	// Admission shares the CPUs between the tenants.

@@ -22,7 +22,7 @@ const (
 	fileCheckInterval = time.Second
 	// rescueTimeout limits the attempt to save the Raft log from memory.
 	rescueTimeout = 10 * time.Second
-	stampFile     = "kvd.json"
+	identityFile  = "kvd.json"
 	walExtension  = ".log"
 )
 
@@ -31,7 +31,7 @@ const (
 // affects only one replica.
 type fileWatch struct {
 	host *Host
-	log  *inventory.FS
+	log  *inventory.Inventory
 	// paths lists the files that a running member never removes. seen holds the paths that have
 	// existed at some point since the process started.
 	paths []string
@@ -42,7 +42,7 @@ type fileWatch struct {
 // The caller must open the Raft log on the file system fileWatch.log, which tracks the log's files.
 func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 	w := &fileWatch{host: h, seen: map[string]bool{}, paths: []string{
-		h.Dir.Join(), h.Dir.Join(stampFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
+		h.Dir.Join(), h.Dir.Join(identityFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
 		h.Dir.Join(manager.Dir, "marks"),
 	}}
 	dirs := []string{filepath.Join(cfg.Dir, "log")}
@@ -57,7 +57,7 @@ func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 			return nil, err
 		}
 	}
-	w.log = inventory.New(cfg.FS, dirs, walExtension, ".sst", ".cmds")
+	w.log = inventory.NewInventory(cfg.FS, dirs, walExtension, ".sst", ".cmds")
 	return w, nil
 }
 
@@ -79,7 +79,7 @@ func (w *fileWatch) check() error {
 		switch _, err := os.Stat(path); {
 		case err == nil:
 			w.seen[path] = true
-		case w.seen[path] && inventory.Missing(err):
+		case w.seen[path] && inventory.IsMissing(err):
 			loss[path] = "deleted or moved"
 		}
 	}
@@ -111,8 +111,8 @@ func lossError(loss inventory.Loss) error {
 // error in place of the error of the component that failed first. That component's error would
 // advise replacing the member, which is wrong if the directory was only moved.
 func (h *Host) lostDirectory() error {
-	if _, err := os.Stat(h.Dir.Join(stampFile)); inventory.Missing(err) && h.Dir.Stamp() != nil {
-		return lossError(inventory.Loss{h.Dir.Join(stampFile): "deleted or moved"})
+	if _, err := os.Stat(h.Dir.Join(identityFile)); inventory.IsMissing(err) && h.Dir.Identity() != nil {
+		return lossError(inventory.Loss{h.Dir.Join(identityFile): "deleted or moved"})
 	}
 	return nil
 }

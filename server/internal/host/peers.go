@@ -60,13 +60,13 @@ func (h *Host) openMesh(context.Context) error {
 
 // origin implements peer.Config.Origin.
 func (h *Host) origin() (uint64, version.Level) {
-	stamp := h.Dir.Stamp()
+	stamp := h.Dir.Identity()
 	return uint64(stamp.Incarnation), stamp.Level
 }
 
 // forcedFrom implements peer.Config.ForcedFrom.
 func (h *Host) forcedFrom(incarnation uint64) bool {
-	return slices.Contains(h.Dir.Stamp().ForcedFrom, datadir.ID(incarnation))
+	return slices.Contains(h.Dir.Identity().ForcedFrom, datadir.ID(incarnation))
 }
 
 // Listen accepts peer connections. It passes the tenants' frames and calls to tunnels, and all

@@ -35,7 +35,7 @@ func (h *Host) openRaft(context.Context) (err error) {
 		cfg.MaxSnapshotBytes = space.MemtableShare(h.Disks.Dirs[0], math.MaxInt64)
 	}
 	cfg.Home, cfg.OnLeader, cfg.OnReplica = h.residents.home, h.residents.onLeader, h.residents.onReplica
-	cfg.Room, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
+	cfg.AwaitSnapshotSpace, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
 	cfg.OpenLogTables, cfg.AwaitDescriptor = h.Descriptors.LogTables, h.Descriptors.Crowded
 	cfg.Paused = func(group uint64) bool { return h.Disks.Health.Replica(group).Paused }
 	cfg.MustVote = func(group uint64) bool { return h.Disks.Health.Replica(group).MustVote }

@@ -108,8 +108,8 @@ func union(a, b []string) []string {
 // peerCount returns the number of other members, as far as it is known.
 func (r *Roster) peerCount() int {
 	n := len(r.id.Peers)
-	if r.id.Birth != nil {
-		n = len(r.id.Birth.Members) - 1
+	if r.id.Bootstrap != nil {
+		n = len(r.id.Bootstrap.Members) - 1
 	}
 	if v := r.view(); v.Initialized() {
 		// Leaving members stay connected until they are gone. This member may be one of them.

@@ -42,9 +42,9 @@ func (h *Host) openTracing(ctx context.Context) error {
 	}
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(resource.NewSchemaless(service...)),
 		sdk.WithSampler(sdk.ParentBased(sampler)))
-	tracing.Enable(provider.Tracer("github.com/kvd-io/kvd"))
+	tracing.EnableTracing(provider.Tracer("github.com/kvd-io/kvd"))
 	h.OnClose(func() {
-		tracing.Enable(nil)
+		tracing.EnableTracing(nil)
 		h.WithTimeout(spanFlushTimeout, "send the last spans", provider.Shutdown)
 	})
 	h.Log.Info("tracing requests", zap.String("collector", c.Address), zap.String("service", c.Service),

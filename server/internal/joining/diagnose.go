@@ -65,7 +65,8 @@ func diagnoseAll(ctx context.Context, urls []string, clientTLS *tls.Config) (pro
 	}
 	wg.Wait()
 	for i, u := range urls {
-		if listening = listening || connected[i]; found[i] != "" {
+		listening = listening || connected[i]
+		if found[i] != "" {
 			problems = append(problems, u+" "+found[i])
 		}
 	}

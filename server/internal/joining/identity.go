@@ -20,9 +20,9 @@ import (
 // Identity holds the cluster and member IDs of a process or a tenant member.
 type Identity struct {
 	Cluster, Member, Incarnation uint64
-	// Birth is the cluster's bootstrap configuration, as computed from the flags. It is nil if the
+	// Bootstrap is the cluster's bootstrap configuration, as computed from the flags. It is nil if the
 	// flags no longer match the data directory, which is normal because members and URLs change.
-	Birth *clusterstate.Cluster
+	Bootstrap *clusterstate.Cluster
 	// Fresh is set on the first start with this data directory. LogUsed is set if the directory's
 	// Raft log has been used before.
 	Fresh, LogUsed bool
@@ -40,8 +40,8 @@ type Identity struct {
 
 // InitialMember returns a member of the bootstrap configuration, or nil.
 func (id *Identity) InitialMember(member uint64) *kvdpb.Member {
-	if id.Birth != nil {
-		for _, m := range id.Birth.Members {
+	if id.Bootstrap != nil {
+		for _, m := range id.Bootstrap.Members {
 			if m.Id == member {
 				return m
 			}
@@ -75,14 +75,15 @@ func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if err := errors.Join(err, logErr); err != nil {
 		return nil, fmt.Errorf("read the data directory: %w", err)
 	}
-	if id.LogUsed = used; used || id.Fresh || log {
+	id.LogUsed = used
+	if used || id.Fresh || log {
 		return id, nil
 	}
 	// The directory has an identity file but no data. Either the first start was interrupted, or
 	// the data was lost. Ask the peers whether this member has served before.
 	peers := id.Peers
-	if id.Birth != nil {
-		peers = PeersOf(id.Birth.Members)
+	if id.Bootstrap != nil {
+		peers = PeersOf(id.Bootstrap.Members)
 	}
 	_, err = ProbePeers(ctx, cfg, id.Cluster, id.Member, peers)
 	return id, err
@@ -93,11 +94,11 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if err != nil {
 		return nil, err
 	}
-	stamp := dir.Stamp()
+	stamp := dir.Identity()
 	if stamp == nil || stamp.Left {
 		first := firstIdentity
 		if stamp != nil {
-			first = func(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
+			first = func(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Identity, error) {
 				return rejoin(ctx, cfg, dir)
 			}
 		}
@@ -106,7 +107,7 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 			return nil, err
 		}
 		id.Incarnation, id.Fresh = incarnation, true
-		return id, dir.WriteStamp(*s)
+		return id, dir.WriteIdentity(*s)
 	}
 	id, err := Stored(ctx, cfg, stamp)
 	if err == nil {
@@ -116,16 +117,16 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 }
 
 // Stored returns the identity of an existing data directory. It changes nothing.
-func Stored(ctx context.Context, cfg *config.Config, stamp *datadir.Stamp) (*Identity, error) {
+func Stored(ctx context.Context, cfg *config.Config, stamp *datadir.Identity) (*Identity, error) {
 	if id, err := restoredIdentity(cfg, stamp); id != nil || err != nil {
 		return id, err
 	}
 	id := &Identity{Cluster: uint64(stamp.ClusterID), Member: uint64(stamp.MemberID), Replica: stamp.Replica, Peers: stamp.Peers}
 	// A renamed member may still have its original name in --initial-cluster.
 	for _, name := range []string{cfg.Name, stamp.Name} {
-		for _, birth := range bootstrapsFor(ctx, cfg, name) {
-			if birth.ID == id.Cluster {
-				id.Birth = birth
+		for _, bootstrap := range bootstrapsFor(ctx, cfg, name) {
+			if bootstrap.ID == id.Cluster {
+				id.Bootstrap = bootstrap
 				return id, nil
 			}
 		}
@@ -170,7 +171,7 @@ func bootstraps(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluste
 
 // firstIdentity determines the identity of a member with a new data directory, and the identity
 // file (stamp) to write there.
-func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
+func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Identity, error) {
 	if cfg.JoinsByItself() {
 		return joinByItself(ctx, cfg)
 	}
@@ -196,7 +197,7 @@ func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir
 
 // joinByItself asks a running cluster to add this member, and returns the new identity and identity
 // file. It is used when the flags name the cluster only through --join.
-func joinByItself(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
+func joinByItself(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Identity, error) {
 	j, err := requestJoin(ctx, cfg)
 	switch {
 	case err != nil:
@@ -212,18 +213,18 @@ func joinByItself(ctx context.Context, cfg *config.Config) (*Identity, *datadir.
 // known to have started without this member, and otherwise nil.
 func bootstrapIdentity(
 	ctx context.Context, cfg *config.Config, b *config.Bootstrap, running *runningCluster,
-) (*Identity, *datadir.Stamp, error) {
+) (*Identity, *datadir.Identity, error) {
 	births, err := bootstraps(cfg, b)
 	if err != nil {
 		return nil, nil, err
 	}
 	if running != nil {
-		births = slices.DeleteFunc(births, func(birth *clusterstate.Cluster) bool { return birth.ID != running.id })
+		births = slices.DeleteFunc(births, func(bootstrap *clusterstate.Cluster) bool { return bootstrap.ID != running.id })
 		if len(births) == 0 {
 			return nil, nil, running.errBootstrapMismatch()
 		}
 	}
-	birth := births[0]
+	bootstrap := births[0]
 	for _, possible := range births {
 		expected, err := ProbePeers(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, PeersOf(possible.Members))
 		if errors.Is(err, ErrRemoved) {
@@ -233,19 +234,19 @@ func bootstrapIdentity(
 			return nil, nil, err
 		}
 		if expected {
-			birth = possible
+			bootstrap = possible
 			break
 		}
 	}
-	me := birth.Member(cfg.Name)
-	return &Identity{Cluster: birth.ID, Member: me.Id, Birth: birth},
-		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
+	me := bootstrap.Member(cfg.Name)
+	return &Identity{Cluster: bootstrap.ID, Member: me.Id, Bootstrap: bootstrap},
+		&datadir.Identity{ClusterID: datadir.ID(bootstrap.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
 }
 
 // identity returns the identity, and the data directory's identity file (stamp), of a member that
 // was added to a running cluster.
-func (j *runningCluster) identity(name string) (*Identity, *datadir.Stamp) {
-	s := &datadir.Stamp{
+func (j *runningCluster) identity(name string) (*Identity, *datadir.Identity) {
+	s := &datadir.Identity{
 		ClusterID: datadir.ID(j.id), MemberID: datadir.ID(j.me.Id), Name: name, Replica: j.me.Replica, Peers: PeersOf(j.members),
 		Level: j.level,
 	}
@@ -260,16 +261,16 @@ func SharesURL(a, b []string) bool {
 // restoredIdentity returns the identity of a directory that was restored from a snapshot, or nil
 // for any other directory. The restore stores the bootstrap configuration in the directory, because
 // the flags do not describe it.
-func restoredIdentity(cfg *config.Config, stamp *datadir.Stamp) (*Identity, error) {
-	birth, err := backup.ReadBirth(cfg.DataDir)
-	if birth == nil || err != nil {
+func restoredIdentity(cfg *config.Config, stamp *datadir.Identity) (*Identity, error) {
+	bootstrap, err := backup.ReadBootstrap(cfg.DataDir)
+	if bootstrap == nil || err != nil {
 		return nil, err
 	}
 	switch {
-	case birth.Cluster.ID != uint64(stamp.ClusterID):
+	case bootstrap.Cluster.ID != uint64(stamp.ClusterID):
 		return nil, fmt.Errorf("data directory %q was restored for cluster %x but belongs to cluster %x",
-			cfg.DataDir, birth.Cluster.ID, uint64(stamp.ClusterID))
-	case birth.SeparateWAL != (cfg.WALDir != ""):
+			cfg.DataDir, bootstrap.Cluster.ID, uint64(stamp.ClusterID))
+	case bootstrap.SeparateWAL != (cfg.WALDir != ""):
 		return nil, fmt.Errorf("data directory %q: --wal-dir must be given to both the restore and the member, or to neither",
 			cfg.DataDir)
 	}
@@ -278,7 +279,7 @@ func restoredIdentity(cfg *config.Config, stamp *datadir.Stamp) (*Identity, erro
 		return nil, fmt.Errorf("look for the raft log: %w", err)
 	}
 	return &Identity{
-		Cluster: birth.Cluster.ID, Member: uint64(stamp.MemberID),
-		Birth: birth.Cluster, Fresh: err != nil, Restored: true, Unverified: stamp.Name != cfg.Name,
+		Cluster: bootstrap.Cluster.ID, Member: uint64(stamp.MemberID),
+		Bootstrap: bootstrap.Cluster, Fresh: err != nil, Restored: true, Unverified: stamp.Name != cfg.Name,
 	}, nil
 }

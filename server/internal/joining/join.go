@@ -153,7 +153,7 @@ func describeAny(
 }
 
 func describeAt(ctx context.Context, url string, clientTLS *tls.Config, local bool) (*kvdpb.MembershipResponse, error) {
-	conn, err := peer.Ask(url, clientTLS)
+	conn, err := peer.DialAsNonMember(url, clientTLS)
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +247,7 @@ func formatMembers(resp *kvdpb.MembershipResponse) string {
 		all = append(all, cmp.Or(m.Name, fmt.Sprintf("%x", m.Id))+"="+strings.Join(m.PeerUrls, "+"))
 	}
 	slices.Sort(all)
-	return printable.Line(strings.Join(all, ","))
+	return printable.OneLine(strings.Join(all, ","))
 }
 
 // ProbePeers asks the peers whether this member may start without data. It fails if a peer knows
@@ -331,9 +331,9 @@ func IsRunning(ctx context.Context, cfg *config.Config, cluster uint64, urls []s
 //
 // The caller must know that its directory has never served either. Otherwise the directory does
 // belong to another cluster.
-func MissedLevel(ctx context.Context, cfg *config.Config, birth *clusterstate.Cluster, me uint64) version.Level {
+func MissedLevel(ctx context.Context, cfg *config.Config, bootstrap *clusterstate.Cluster, me uint64) version.Level {
 	var urls []string
-	for _, m := range birth.Members {
+	for _, m := range bootstrap.Members {
 		if m.Id != me {
 			urls = append(urls, m.PeerUrls...)
 		}
@@ -343,7 +343,7 @@ func MissedLevel(ctx context.Context, cfg *config.Config, birth *clusterstate.Cl
 		return version.Level0
 	}
 	resp, err := describeAny(ctx, urls, clientTLS, requestTimeout, true)
-	if err != nil || resp.ClusterId != birth.ID || version.Level(resp.Level) > version.Newest ||
+	if err != nil || resp.ClusterId != bootstrap.ID || version.Level(resp.Level) > version.Newest ||
 		!slices.ContainsFunc(resp.Members, func(m *kvdpb.Member) bool { return m.Id == me && !HasServed(m) }) {
 		return version.Level0
 	}

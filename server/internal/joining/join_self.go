@@ -64,7 +64,7 @@ func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.
 		_, _, err = s.add(ctx, req.PeerUrls, true)
 	}
 	if !postponed(err) {
-		audit.Log(ctx, s.log, audit.Entry{
+		audit.LogAudit(ctx, s.log, audit.AuditEntry{
 			Action: "Membership/Join", Target: strings.Join(req.PeerUrls, ","), Result: status.Code(err),
 			Caller: remote.Caller{Certificate: remote.Certificate(ctx)},
 		})
@@ -228,7 +228,7 @@ func joinAny(ctx context.Context, urls []string, request *kvdpb.JoinRequest, cli
 }
 
 func joinAt(ctx context.Context, url string, request *kvdpb.JoinRequest, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
-	conn, err := peer.Ask(url, clientTLS)
+	conn, err := peer.DialAsNonMember(url, clientTLS)
 	if err != nil {
 		return nil, err
 	}
@@ -249,7 +249,7 @@ func CheckRejoin(cfg *config.Config) error {
 }
 
 // rejoin returns a new identity for a directory whose member has left the cluster.
-func rejoin(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, *datadir.Stamp, error) {
+func rejoin(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, *datadir.Identity, error) {
 	if err := CheckRejoin(cfg); err != nil {
 		return nil, nil, err
 	}

@@ -92,7 +92,8 @@ func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 		if !tenantsDue && c.Cluster != m.hostCluster {
 			continue
 		}
-		if c.Fitness.Observe(now); !c.Fitness.Impaired() {
+		c.Fitness.Observe(now)
+		if !c.Fitness.Impaired() {
 			continue
 		}
 		if leadsShards(c.Cluster) {
@@ -138,7 +139,7 @@ func (m *Monitor) linksAreDirect() bool {
 // reach it, even through a relay. If such a host owns one of a cluster's shards, this member fails
 // its health checks for that cluster and closes that cluster's watch streams.
 func (m *Monitor) watchCuts(ctx context.Context) {
-	var unreachable debounce.Set[uint64]
+	var unreachable debounce.DebounceSet[uint64]
 	for timeutil.Sleep(ctx, cutCheckInterval) {
 		cut := lasting(&unreachable, m.reachedByOthersOnly(ctx), time.Now(), m.scaled(cutAfter))
 		for c := range m.all {
@@ -148,7 +149,7 @@ func (m *Monitor) watchCuts(ctx context.Context) {
 }
 
 // lasting replaces the hosts in set, and returns those that have been in it for at least minAge.
-func lasting(set *debounce.Set[uint64], hosts []uint64, now time.Time, minAge time.Duration) []uint64 {
+func lasting(set *debounce.DebounceSet[uint64], hosts []uint64, now time.Time, minAge time.Duration) []uint64 {
 	set.Observe(now, hosts)
 	return slices.DeleteFunc(hosts, func(host uint64) bool { return set.Age(now, host) < minAge })
 }
@@ -220,8 +221,8 @@ func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
 	defer cancel()
 	// Ask the successor directly whether it has caught up. Do not use placement.Ready: it needs a
 	// response from a quorum, and would wait for this member's slow disk.
-	question := &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{c.Placement.View().Index}}
-	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, question); err != nil || len(reached.Behind) > 0 {
+	req := &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{c.Placement.View().Index}}
+	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, req); err != nil || len(reached.Behind) > 0 {
 		return
 	}
 	successor := zap.String("member", fmt.Sprintf("%016x", to))

@@ -10,7 +10,7 @@ import (
 )
 
 func TestOnlyPersistentPartitionsAreReported(t *testing.T) {
-	var set debounce.Set[uint64]
+	var set debounce.DebounceSet[uint64]
 	began := time.Now()
 	require.Empty(t, lasting(&set, []uint64{2, 3}, began, cutAfter))
 	require.Empty(t, lasting(&set, []uint64{2}, began.Add(time.Second), cutAfter))

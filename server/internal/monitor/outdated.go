@@ -49,7 +49,7 @@ func (r outdatedReplica) group() uint64 { return r.cluster.Groups.ID(r.shard.Sha
 func (m *Monitor) recoverReplicas(ctx context.Context) {
 	h := m.hostCluster.Host
 	var targets map[uint64]uint64
-	var unseeded debounce.Set[uint64]
+	var unseeded debounce.DebounceSet[uint64]
 	for timeutil.Sleep(ctx, recoveryInterval) {
 		var all []outdatedReplica
 		all, targets = m.compareWithOwners(ctx, targets)
@@ -138,13 +138,14 @@ func nextRebuild(all []outdatedReplica, free int64) (best *outdatedReplica) {
 
 // releaseSplits removes this member from shards that were split off while it was paused. It has no
 // store for them, and neither half can move until the split has finished on every member.
-func (m *Monitor) releaseSplits(ctx context.Context, all []outdatedReplica, unseeded *debounce.Set[uint64]) {
+func (m *Monitor) releaseSplits(ctx context.Context, all []outdatedReplica, unseeded *debounce.DebounceSet[uint64]) {
 	var groups []uint64
 	for _, r := range all {
 		if d := r.shard; !r.state.Paused || d.Parent == 0 || slices.Contains(d.Seeded, r.mine.Member) || d.Changing() != nil {
 			continue
 		}
-		if groups = append(groups, r.group()); unseeded.Age(time.Now(), r.group()) >= m.scaled(giveUpAfter) {
+		groups = append(groups, r.group())
+		if unseeded.Age(time.Now(), r.group()) >= m.scaled(giveUpAfter) {
 			m.request(ctx, r, "leaving a new shard, because the disk is too full to finish its split", &kvdpb.PlacementCommand{
 				Command: &kvdpb.PlacementCommand_RemoveReplica{
 					RemoveReplica: &kvdpb.RemoveReplica{Shard: r.shard.Shard, Config: r.shard.Config, Replica: r.mine.Replica},

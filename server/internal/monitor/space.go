@@ -40,14 +40,15 @@ type spaceWatch struct {
 	peers      map[uint64]*kvdpb.FitnessResponse
 	requesting time.Time
 	// alone tracks the groups that have no running quorum without this host.
-	alone debounce.Set[uint64]
+	alone debounce.DebounceSet[uint64]
 }
 
 func (m *Monitor) watchSpace(ctx context.Context) {
 	w := &spaceWatch{Monitor: m, started: time.Now()}
 	var once sync.Once
 	for range timeutil.Every(ctx, sampleInterval) {
-		if w.check(ctx); w.fullDir != "" {
+		w.check(ctx)
+		if w.fullDir != "" {
 			once.Do(func() {
 				m.wg.Go(func() { m.recoverReplicas(ctx) })
 				m.wg.Go(func() { m.findDroppedReplicas(ctx) })
@@ -66,7 +67,7 @@ func (w *spaceWatch) check(ctx context.Context) {
 	before, next := health.Shortage(), fitness.Shortage{Low: w.checkBytes()}
 	var alone []uint64
 	if w.fullDir != "" || health.OutOfInodes() != "" || len(before.Replicas) > 0 {
-		w.askPeers(ctx)
+		w.requestReports(ctx)
 		next.Replicas = map[uint64]fitness.Replica{}
 		for c := range w.all {
 			alone = append(alone, w.decide(c.Cluster, &next)...)
@@ -135,9 +136,9 @@ func (w *spaceWatch) checkBytes() (low bool) {
 // aboveRecovery returns the free space above the point at which a full disk has recovered.
 func aboveRecovery(d space.Disk, reserve int64) int64 { return d.Free - reserve - reserve/4 }
 
-// askPeers refreshes the reports of the other hosts. One late response must not stop all writes, so
+// requestReports refreshes the reports of the other hosts. One late response must not stop all writes, so
 // a host counts as healthy until it has had reportLifetime to respond.
-func (w *spaceWatch) askPeers(ctx context.Context) {
+func (w *spaceWatch) requestReports(ctx context.Context) {
 	c, lifetime := w.hostCluster, w.scaled(reportLifetime)
 	if w.requesting.IsZero() {
 		w.requesting = time.Now()

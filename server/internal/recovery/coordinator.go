@@ -200,7 +200,8 @@ func (n *Node) commit(ctx context.Context, req *kvdpb.RecoverRequest) (_ *kvdpb.
 		broadcast(ctx, n, idsOf(running), callPause, &kvdpb.PauseRequest{Lost: idsOf(p.Summary.Lost)})
 		return &kvdpb.RecoverResponse{Phase: kvdpb.RecoverResponse_PAUSING, WaitingFor: forcenew.Names(running, ", ")}, nil
 	}
-	if n.audit(ctx, p); ctx.Err() != nil {
+	n.audit(ctx, p)
+	if ctx.Err() != nil {
 		return nil, ctx.Err() // the plan would lack its warnings about partial transactions
 	}
 	return n.prepareAll(ctx, p, pauses, req.Lost)

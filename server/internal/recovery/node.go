@@ -175,7 +175,8 @@ func (n *Node) Survey(ctx context.Context, _ *kvdpb.SurveyRequest) (*kvdpb.Surve
 	}
 	defer leave()
 	resp := &kvdpb.SurveyResponse{Member: n.disk.Member}
-	if resp.Clusters, err = n.disk.Survey(ctx); n.ctx.Err() != nil {
+	resp.Clusters, err = n.disk.Survey(ctx)
+	if n.ctx.Err() != nil {
 		return nil, errRestarting
 	} else if err != nil {
 		return nil, err
@@ -205,7 +206,8 @@ func (n *Node) Pause(_ context.Context, req *kvdpb.PauseRequest) (*kvdpb.Recover
 	defer n.mu.Unlock()
 	n.mu.renewed = time.Now()
 	if !req.Renew {
-		if n.mu.lost = req.Lost; !n.Paused() {
+		n.mu.lost = req.Lost
+		if !n.Paused() {
 			n.restartLocked(true)
 		}
 	}
@@ -238,7 +240,8 @@ func (n *Node) Prepare(ctx context.Context, o *kvdpb.RecoveryOrder) (*kvdpb.Reco
 	n.mu.Unlock()
 	err = n.disk.Build(ctx, o)
 	n.mu.Lock()
-	if n.mu.building = false; n.ctx.Err() != nil {
+	n.mu.building = false
+	if n.ctx.Err() != nil {
 		return nil, errRestarting
 	} else if err != nil {
 		return nil, err
@@ -287,7 +290,8 @@ func (n *Node) conclude(o *kvdpb.RecoveryOrder, result outcome) {
 		n.host.Fail(err) // the next start finds the order at one stage or the other
 		return
 	}
-	if n.mu.prepared = nil; result == committed {
+	n.mu.prepared = nil
+	if result == committed {
 		n.mu.committed = o
 	} else {
 		n.log.Warn("the recovery was aborted, and has changed nothing")

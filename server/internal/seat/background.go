@@ -55,7 +55,8 @@ func (b *background) update(applied uint64, needed bool, loops func() []func(con
 
 func (b *background) close() {
 	b.mu.Lock()
-	if b.closed = true; b.stop != nil {
+	b.closed = true
+	if b.stop != nil {
 		b.stop()
 	}
 	b.mu.Unlock()

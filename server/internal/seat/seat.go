@@ -39,8 +39,8 @@ type Factory struct {
 	Memory *memlimit.Pools
 }
 
-// seat implements tenantnode.Seat.
-type seat struct {
+// tenantMember implements tenantnode.Seat.
+type tenantMember struct {
 	*serving.Server
 	background background
 	caughtUp   chan struct{}
@@ -49,7 +49,7 @@ type seat struct {
 }
 
 // Open implements tenantnode.Runtime.Open.
-func (f *Factory) Open(place tenantnode.Place) (tenantnode.Seat, error) {
+func (f *Factory) Open(place tenantnode.Place) (tenantnode.Member, error) {
 	s, err := f.open(place)
 	if err != nil {
 		return nil, markPermanent(err)
@@ -57,7 +57,7 @@ func (f *Factory) Open(place tenantnode.Place) (tenantnode.Seat, error) {
 	return s, nil
 }
 
-func (f *Factory) open(place tenantnode.Place) (*seat, error) {
+func (f *Factory) open(place tenantnode.Place) (*tenantMember, error) {
 	h, t := f.HostCluster.Host, place.Record()
 	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
 	id, err := identify(place, raft)
@@ -98,7 +98,7 @@ func (f *Factory) open(place tenantnode.Place) (*seat, error) {
 	c.OnClose(mesh.Close)
 	server.Start()
 	f.Monitor.Add(server)
-	return &seat{
+	return &tenantMember{
 		Server: server, caughtUp: make(chan struct{}),
 		startAPI: sync.OnceFunc(func() { c.LogError("serve clients", server.API.Start()) }),
 		stopAPI:  sync.OnceFunc(func() { server.API.Stop(serving.ClientGrace(c.Config.ElectionTimeout)) }),
@@ -109,7 +109,7 @@ func (f *Factory) open(place tenantnode.Place) (*seat, error) {
 // from the restored data.
 func identify(place tenantnode.Place, raft groups.Set) (id *joining.Identity, err error) {
 	t := place.Record()
-	replica := clusterstate.SeatOf(t, place.Member).Replica
+	replica := clusterstate.TenantMemberOf(t, place.Member).Replica
 	id = &joining.Identity{Cluster: t.ClusterId, Member: place.Member, Fresh: !raft.HasReplica(placement.Shard, replica)}
 	if id.Incarnation, err = datadir.NewIncarnation(); err != nil {
 		return nil, err
@@ -118,13 +118,13 @@ func identify(place tenantnode.Place, raft groups.Set) (id *joining.Identity, er
 	case place.Member > t.ClusterId+uint64(t.Founders):
 		id.Replica = replica
 	case !t.Restored:
-		id.Birth, err = clusterstate.TenantBirth(t, nil)
+		id.Bootstrap, err = clusterstate.TenantBootstrap(t, nil)
 	default:
-		birth, err := backup.ReadBirth(place.Dir)
-		if birth == nil || birth.Cluster.ID != t.ClusterId {
+		bootstrap, err := backup.ReadBootstrap(place.Dir)
+		if bootstrap == nil || bootstrap.Cluster.ID != t.ClusterId {
 			return nil, errors.Join(&cluster.CorruptStateError{Dir: place.Dir, Err: errors.New("the restored data is missing")}, err)
 		}
-		id.Birth = birth.Cluster
+		id.Bootstrap = bootstrap.Cluster
 	}
 	return id, err
 }
@@ -154,7 +154,7 @@ func (m hostLevel) Raise(level version.Level) error {
 }
 
 // Join implements tenantnode.Seat.
-func (s *seat) Join(ctx context.Context) error {
+func (s *tenantMember) Join(ctx context.Context) error {
 	if err := s.Cluster.Join(ctx); err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (s *seat) Join(ctx context.Context) error {
 		defer close(s.caughtUp)
 		s.Safety.BecomeReady(ctx)
 	})
-	if !s.Identity.Fresh || s.Identity.Birth == nil { // a new tenant has no events yet
+	if !s.Identity.Fresh || s.Identity.Bootstrap == nil { // a new tenant has no events yet
 		s.Go(s.Events.CatchUp)
 	}
 	s.FollowUpOnRecovery()
@@ -171,10 +171,10 @@ func (s *seat) Join(ctx context.Context) error {
 }
 
 // CaughtUp implements tenantnode.Seat.
-func (s *seat) CaughtUp() <-chan struct{} { return s.caughtUp }
+func (s *tenantMember) CaughtUp() <-chan struct{} { return s.caughtUp }
 
 // Follow implements tenantnode.Seat.
-func (s *seat) Follow(ctx context.Context) error {
+func (s *tenantMember) Follow(ctx context.Context) error {
 	s.ApplyLimits()
 	me, urls := s.Placement().View().Member(s.Identity.Member), s.ClientURLs()
 	if me == nil || slices.Equal(me.ClientUrls, urls) {
@@ -186,13 +186,13 @@ func (s *seat) Follow(ctx context.Context) error {
 }
 
 // Take implements tenantnode.Seat.
-func (s *seat) Take(conn net.Conn, grpc bool) {
+func (s *tenantMember) Take(conn net.Conn, grpc bool) {
 	s.startAPI()
 	s.API.Take(conn, grpc)
 }
 
 // Tick implements tenantnode.Seat.
-func (s *seat) Tick() {
+func (s *tenantMember) Tick() {
 	if s.Placement().View().Departs(s.Identity.Member) {
 		go s.stopAPI() // move clients to other tenant members while this one can still respond
 	}
@@ -200,23 +200,23 @@ func (s *seat) Tick() {
 }
 
 // Groups implements tenantnode.Seat.
-func (s *seat) Groups(ctx context.Context) []safety.Group { return s.Safety.Look(ctx).Groups }
+func (s *tenantMember) Groups(ctx context.Context) []safety.Group { return s.Safety.Look(ctx).Groups }
 
 // Placement implements tenantnode.Seat.
-func (s *seat) Placement() *placement.Node { return s.Cluster.Placement }
+func (s *tenantMember) Placement() *placement.Node { return s.Cluster.Placement }
 
 // Votes implements tenantnode.Seat.
-func (s *seat) Votes(replica uint64) bool {
+func (s *tenantMember) Votes(replica uint64) bool {
 	voters, _ := s.Cluster.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	_, votes := voters[replica]
 	return votes
 }
 
 // HandOver implements tenantnode.Seat.
-func (s *seat) HandOver() { s.Server.HandOver(func() {}) }
+func (s *tenantMember) HandOver() { s.Server.HandOver(func() {}) }
 
 // Close implements tenantnode.Seat.
-func (s *seat) Close() {
+func (s *tenantMember) Close() {
 	s.stopAPI() // a removed tenant member skips HandOver and may still have clients
 	s.Cluster.Close()
 	s.Memory.Close()

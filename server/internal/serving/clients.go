@@ -42,7 +42,7 @@ func (c *Server) metricSources() metrics.Sources {
 		Links: c.Router.Stats, Ranges: c.Router.Ranges, Watches: c.Hub.Stats, Leases: c.leaseStats, Limits: c.limits.Limiter().States,
 		View: c.Placement.View, Counters: c.Placement.Counters(), Replicas: c.Manager.Each, LeaderChanges: c.LeaderChanges,
 		Integrity: func() (compared, differed uint64) { s := c.integrity.Stats(); return s.Compared, s.Differed },
-		Ballast:   c.Host.Disks.BallastBytes, Descriptors: c.Host.Descriptors.Stats, Damaged: c.Manager.Damaged,
+		Ballast:   c.Host.Disks.BallastBytes, Descriptors: c.Host.Descriptors.Stats, Corrupt: c.Manager.CorruptCount,
 		Fragile: c.Safety.Fragile, Certificates: c.Certificates, Archiver: c.backups.Archiver.Describe,
 		Applied: func() uint64 { return c.Progress().Applied },
 	}

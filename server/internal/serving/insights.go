@@ -22,7 +22,7 @@ func (c *Server) openInsight() {
 	c.usage = usage.New(cfg)
 	c.insight = diagnosticsnode.New(diagnosticsnode.Config{
 		Member: c.Identity.Member, View: c.Placement.View, Alive: c.Alive, Conn: c.Conn,
-		Store: c.Manager.Store, Fenced: c.Fenced,
+		Store: c.Manager.Store, Quarantined: c.Quarantined,
 		Watches: c.Hub.States, Slowest: c.slowest,
 		Activity: c.usage.Activity, Heat: c.usage.HeatReport, Pace: c.usage.PaceReport, Limits: c.limits.Limiter().States,
 	})

@@ -66,7 +66,7 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 			Operations: hostOperations{c.Operations, c}, SplitAt: c.Operations.Split,
 			Remove: c.Membership.RemoveMember, ForceRemove: c.Placement.ForceRemoveMember,
 		},
-		tenancy: api.Tenancy{Room: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable, CheckRequest: tenants.CheckRequest},
+		tenancy: api.Tenancy{Responses: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable, CheckRequest: tenants.CheckRequest},
 		features: []feature.Feature{
 			tenantservice.New(tenants.Admin),
 			members.New(c.Placement.CancelRemoval),

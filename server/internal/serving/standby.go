@@ -21,7 +21,7 @@ const caughtUpTimeout = 2 * time.Second
 // standby returns the feature that lets this cluster be the destination of a migration.
 func (c *Server) standby(r role) feature.Feature {
 	service := migratenode.New(migratenode.Config{
-		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, Room: c.Space.Grow, CaughtUp: c.allCaughtUp,
+		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, CheckSpace: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
 			secret := make([]byte, authstate.SecretBytes)
 			_, err := rand.Read(secret)

@@ -76,7 +76,7 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 		r.Lacks = err.Error()
 	}
 	r.Leader, r.Asleep = c.Placement.SequencerMember(), c.Host.Raft.Sleeps(c.Groups.ID(placement.Shard))
-	for _, a := range c.Placement.StandingAlarms() {
+	for _, a := range c.Placement.ActiveAlarms() {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
 	r.AuthEnabled = c.Placement.Auth().Enabled()

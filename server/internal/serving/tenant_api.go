@@ -25,17 +25,17 @@ import (
 // the hosts' files, or keep a host from stopping. A tenant learns only the names and zones of its
 // hosts.
 func (s *tenant) role() role {
-	view, name := seatPlacement{s.Placement, s}, func() string { return s.Tenant().Name }
+	view, name := tenantPlacement{s.Placement, s}, func() string { return s.Tenant().Name }
 	r := role{
 		cluster: view, membership: fixedMembers{}, hostAlarms: s.hostAlarms, newCollector: metrics.NewOfTenant,
 		certificateNames: func() bool { return len(s.Tenant().ClientCa) > 0 && s.Placement.Auth().Enabled() },
 		shards: shards.Config{
 			Router: s.Router, Cluster: view, Alive: s.Alive,
-			Operations: seatOperations{s.Operations}, SplitAt: s.split, Remove: fixedMembers{}.RemoveMember,
+			Operations: tenantOperations{s.Operations}, SplitAt: s.split, Remove: fixedMembers{}.RemoveMember,
 		},
 		tenancy: api.Tenancy{
 			Tenant: true, Name: name, Audit: s.Host.Log.Named("api"), Limit: imposedLimit,
-			AdmitWatch: s.admitWatch, AdmitAuth: s.admitAuth, Room: s.Host.Responses, Memory: s.Memory, Bulk: s.Admission,
+			AdmitWatch: s.admitWatch, AdmitAuth: s.admitAuth, Responses: s.Host.Responses, Memory: s.Memory, Bulk: s.Admission,
 			CheckAuthDisable: func() error { return tenantnode.CheckTenantAuthDisable(s.HostCluster.View(), s.Tenant()) },
 			CheckRequest: func(_ context.Context, req any) error {
 				return tenantnode.CheckTenantRequest(s.Config, s.HostCluster.View(), req)
@@ -138,20 +138,20 @@ func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 	return s.Operations.Split(ctx, key)
 }
 
-// seatPlacement wraps a tenant's placement node. It adds the hosts' disk alarms to the tenant's own
+// tenantPlacement wraps a tenant's placement node. It adds the hosts' disk alarms to the tenant's own
 // alarms, so that a host's alarm does not have to be written to the Raft log of every tenant.
-type seatPlacement struct {
+type tenantPlacement struct {
 	*placement.Node
 	s *tenant
 }
 
-func (p seatPlacement) StandingAlarms() []*kvdpb.Alarm {
-	return append(slices.Clip(p.Node.StandingAlarms()), p.s.hostAlarms()...)
+func (p tenantPlacement) ActiveAlarms() []*kvdpb.Alarm {
+	return append(slices.Clip(p.Node.ActiveAlarms()), p.s.hostAlarms()...)
 }
 
 // ClearAlarm disarms one of the tenant's alarms. It fails if the alarm stays active anyway because
 // a host's disk is full.
-func (p seatPlacement) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error {
+func (p tenantPlacement) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error {
 	imposed := slices.ContainsFunc(p.s.hostAlarms(), func(h *kvdpb.Alarm) bool { return h.Member == a.Member && h.Type == a.Type })
 	if err := p.Node.ClearAlarm(ctx, a, anyCause); err != nil || !imposed || !anyCause {
 		return err
@@ -162,8 +162,8 @@ func (p seatPlacement) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause 
 
 // hostAlarms returns the disk alarms of the tenant's hosts as alarms of the tenant's members.
 func (s *tenant) hostAlarms() (all []*kvdpb.Alarm) {
-	for _, a := range s.HostCluster.StandingAlarms() {
-		if member, seat := clusterstate.SeatOn(s.Tenant(), a.Member); seat != nil && a.Cause == kvdpb.Alarm_DISK {
+	for _, a := range s.HostCluster.ActiveAlarms() {
+		if member, tenantMember := clusterstate.TenantMemberOn(s.Tenant(), a.Member); tenantMember != nil && a.Cause == kvdpb.Alarm_DISK {
 			all = append(all, &kvdpb.Alarm{Member: member, Type: a.Type, Cause: a.Cause})
 		}
 	}
@@ -192,9 +192,9 @@ func (fixedMembers) PromoteMember(context.Context, uint64) ([]*kvdpb.Member, err
 	return nil, errFixedMembers
 }
 
-// seatOperations wraps a tenant's shard operations. Only administrators of the host cluster may run
+// tenantOperations wraps a tenant's shard operations. Only administrators of the host cluster may run
 // the operations that remove a replica or change how the tenant uses its hosts.
-type seatOperations struct{ shards.Operations }
+type tenantOperations struct{ shards.Operations }
 
 func requireAdministrator(ctx context.Context, what string) error {
 	if remote.IsAdministrator(ctx) {
@@ -203,14 +203,14 @@ func requireAdministrator(ctx context.Context, what string) error {
 	return status.Errorf(codes.PermissionDenied, "kvd: in a tenant, only an administrator of the host cluster can %s, using kvctl --tenant", what)
 }
 
-func (o seatOperations) Move(ctx context.Context, shard, from, to uint64, wait bool) (uint64, error) {
+func (o tenantOperations) Move(ctx context.Context, shard, from, to uint64, wait bool) (uint64, error) {
 	if err := requireAdministrator(ctx, "move a replica"); err != nil {
 		return 0, err
 	}
 	return o.Operations.Move(ctx, shard, from, to, wait)
 }
 
-func (o seatOperations) Rebuild(ctx context.Context, shard, member uint64, wait bool) (rebuilt, replica uint64, err error) {
+func (o tenantOperations) Rebuild(ctx context.Context, shard, member uint64, wait bool) (rebuilt, replica uint64, err error) {
 	if err := requireAdministrator(ctx, "rebuild a replica"); err != nil {
 		return 0, 0, err
 	}
@@ -219,17 +219,17 @@ func (o seatOperations) Rebuild(ctx context.Context, shard, member uint64, wait 
 
 // Settings returns the tenant's settings. It hides the backup target from the tenant's own users,
 // because the target is a path or bucket that belongs to the hosts.
-func (o seatOperations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
+func (o tenantOperations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
 	all, err := o.Operations.Settings(ctx)
 	for i, one := range all {
 		if one.Name == "backup-target" && one.Value != "" && !remote.IsAdministrator(ctx) {
-			all[i].Value = remote.Hidden
+			all[i].Value = remote.HiddenFromTenants
 		}
 	}
 	return all, err
 }
 
-func (o seatOperations) ChangeSetting(ctx context.Context, name, value string, reset bool) (clusterstate.Setting, error) {
+func (o tenantOperations) ChangeSetting(ctx context.Context, name, value string, reset bool) (clusterstate.Setting, error) {
 	switch name {
 	case "replicas", "repair":
 		return clusterstate.Setting{}, status.Errorf(codes.FailedPrecondition,

@@ -71,7 +71,7 @@ func (e *eraser) start(ctx context.Context) error {
 		ctx, cancel = context.WithDeadlineCause(ctx, deadline.Add(-min(half, responseMargin)), errStillErasing)
 		defer cancel()
 	}
-	began, delays := time.Now(), backoff.New(firstObstacleRetry, obstacleTimeout)
+	began, delays := time.Now(), backoff.NewBackoff(firstObstacleRetry, obstacleTimeout)
 	for {
 		e.failures.Store(0)
 		done, _ := e.request()
@@ -98,7 +98,7 @@ func (e *eraser) try(ctx context.Context) {
 		e.log.Warn("could not erase discarded history; to erase a secret, fix the cause and run defrag again", zap.Error(err))
 		return
 	}
-	delay := backoff.Delay(firstEraseRetry, time.Hour, int(failures)-1)
+	delay := backoff.BackoffDelay(firstEraseRetry, time.Hour, int(failures)-1)
 	e.log.Info("could not erase discarded history yet; will retry", zap.Duration("delay", delay), zap.Error(err))
 	e.retry = time.AfterFunc(delay, func() { e.request() })
 }

@@ -51,7 +51,8 @@ func TestErasingHistoryRetriesBriefFailuresAndReportsLastingOnes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int64
 			e := newEraser(func(ctx context.Context) error {
-				if timeutil.Sleep(ctx, x.took); attempts.Add(1) <= x.failures {
+				timeutil.Sleep(ctx, x.took)
+				if attempts.Add(1) <= x.failures {
 					return x.obstacle
 				}
 				return nil

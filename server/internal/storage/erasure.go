@@ -197,11 +197,11 @@ func (e *erasure) awaitApplied(ctx context.Context, member, id, index uint64) er
 	if !e.c.Alive(member) {
 		return fmt.Errorf("the member is %w", errUnavailable)
 	}
-	conn, err := e.c.Ask(member)
+	conn, err := e.c.QueryConn(member)
 	if err != nil {
 		return err
 	}
-	delays := backoff.New(floorPoll, floorTimeout/2)
+	delays := backoff.NewBackoff(floorPoll, floorTimeout/2)
 	for delay := delays.Next(); delay < floorTimeout/2; delay = delays.Next() {
 		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: []uint64{id}, Brief: true})
 		if err != nil || len(resp.Replicas) == 1 && resp.Replicas[0].AppliedIndex >= index {

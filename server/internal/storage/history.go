@@ -31,7 +31,7 @@ type historyMeter struct {
 	// start is the baseline from which the average size of a revision is estimated. It is nil until
 	// Storage.limitHistory has run.
 	start atomic.Pointer[historyStart]
-	// logged is the monotonic time (monotime.Now) of the last log message about discarding history
+	// logged is the monotonic time (monotime.MonoNow) of the last log message about discarding history
 	// early.
 	logged atomic.Int64
 }
@@ -77,8 +77,8 @@ func (s *Storage) trimHistory(ctx context.Context) {
 	if next <= floor {
 		return
 	}
-	if monotime.Since(meter.logged.Load()) >= logEvery {
-		meter.logged.Store(monotime.Now())
+	if monotime.MonoSince(meter.logged.Load()) >= logEvery {
+		meter.logged.Store(monotime.MonoNow())
 		s.c.Log.Info("discarding history early because it uses too much space",
 			zap.Int64("from-revision", next), zap.Int64("history-bytes", r.history),
 			zap.Int64("store-bytes", r.used), zap.Int64("room-bytes", r.quota))

@@ -43,7 +43,8 @@ func (r *remoteShards) update(infos []router.ShardInfo) {
 	for _, info := range infos {
 		id := info.Descriptor.Shard
 		// Keep the previous status if the new one is missing or comes from a replica that lags.
-		if known[id] = info.Status; info.Status.GetAppliedIndex() < old[id].GetAppliedIndex() {
+		known[id] = info.Status
+		if info.Status.GetAppliedIndex() < old[id].GetAppliedIndex() {
 			known[id] = old[id]
 		}
 	}

@@ -102,7 +102,7 @@ func (s *Storage) remoteSum() (sum shardSum) {
 func (s *Storage) missing(live []*kvdpb.Descriptor) (shards []*kvdpb.Descriptor) {
 	complete := func(r *kvdpb.Replica) bool { return r.Member == s.c.Identity.Member && !r.Joining }
 	for _, d := range live {
-		if _, running := s.c.Manager.Replica(d.Shard); !running || s.c.Fenced(d.Shard) || !slices.ContainsFunc(d.Replicas, complete) {
+		if _, running := s.c.Manager.Replica(d.Shard); !running || s.c.Quarantined(d.Shard) || !slices.ContainsFunc(d.Replicas, complete) {
 			shards = append(shards, d)
 		}
 	}

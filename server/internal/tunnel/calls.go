@@ -55,7 +55,8 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 		err := absent
 		s.with(member, func(t *Tunnel) {
 			defer context.AfterFunc(t.ctx, func() { ended <- absent })()
-			if err = unknown; t.methods[method] != nil {
+			err = unknown
+			if t.methods[method] != nil {
 				err = t.methods[method](stream)
 			}
 		})

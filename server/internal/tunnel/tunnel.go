@@ -73,7 +73,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
 	for self := range s.open.Range {
 		s.with(self.(uint64), func(t *Tunnel) {
-			if member, seat := clusterstate.SeatOn(t.record(), host); seat != nil {
+			if member, tenantMember := clusterstate.TenantMemberOn(t.record(), host); tenantMember != nil {
 				use(t, member)
 			}
 		})
@@ -108,13 +108,15 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	}
 	taken := false
 	take := func(t *Tunnel) { taken = t.receive(host, from, inner) }
-	if s.with(to, take); taken || len(inner) == 0 {
+	s.with(to, take)
+	if taken || len(inner) == 0 {
 		return
 	}
 	s.awaitOutgoingConn(host)
 	s.opening.Lock()
 	defer s.opening.Unlock()
-	if s.with(to, take); !taken {
+	s.with(to, take)
+	if !taken {
 		s.missed(to)
 		back := append(binary.BigEndian.AppendUint64(nil, from), inner[:min(len(inner), returnedBytes)]...)
 		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, noReceiver, back)) // on failure, the "not running" notice suffices
@@ -197,7 +199,7 @@ func (t *Tunnel) Listen(to Receiver) {
 // receive delivers a frame to the tenant member. It returns false if, according to the tenant's
 // record, the sender does not run on host.
 func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
-	if clusterstate.SeatOf(t.record(), from).GetHost() != host {
+	if clusterstate.TenantMemberOf(t.record(), from).GetHost() != host {
 		return false
 	}
 	if len(frame) == 0 {
@@ -221,7 +223,7 @@ func (t *Tunnel) forgetAbsence(member uint64) {
 
 // handleReturned handles the start of a frame that was returned as undeliverable.
 func (t *Tunnel) handleReturned(host, member uint64, head []byte) {
-	if clusterstate.SeatOf(t.record(), member).GetHost() == host {
+	if clusterstate.TenantMemberOf(t.record(), member).GetHost() == host {
 		t.absent.Store(member, true)
 		t.returned.Store(member, true)
 		t.to.Returned(member, head)
@@ -230,11 +232,11 @@ func (t *Tunnel) handleReturned(host, member uint64, head []byte) {
 
 // host returns the ID of the host that runs member.
 func (t *Tunnel) host(member uint64) (uint64, error) {
-	seat := clusterstate.SeatOf(t.record(), member)
-	if seat == nil || seat.State == kvdpb.Seat_GONE {
+	tenantMember := clusterstate.TenantMemberOf(t.record(), member)
+	if tenantMember == nil || tenantMember.State == kvdpb.Seat_GONE {
 		return 0, peer.ErrNotConnected
 	}
-	return seat.Host, nil
+	return tenantMember.Host, nil
 }
 
 // Send is like peer.Mesh.Send, for a member of the tenant.
@@ -280,8 +282,8 @@ func (t *Tunnel) Alive(member uint64) bool {
 // the hosts' traffic counters.
 func (t *Tunnel) Peers() (all []peer.Status) {
 	hosts := t.set.mesh.Peers()
-	for member, seat := range clusterstate.Seats(t.record()) {
-		if i := slices.IndexFunc(hosts, func(p peer.Status) bool { return p.Member == seat.Host }); i >= 0 {
+	for member, tenantMember := range clusterstate.TenantMembers(t.record()) {
+		if i := slices.IndexFunc(hosts, func(p peer.Status) bool { return p.Member == tenantMember.Host }); i >= 0 {
 			h := &hosts[i]
 			all = append(all, peer.Status{Member: member, Connected: t.Alive(member), Since: h.Since, RTT: h.RTT, Incoming: h.Incoming})
 		}
@@ -297,9 +299,9 @@ func (t *Tunnel) Close() {
 	for _, conn := range t.conns.Range {
 		_ = conn.(*grpc.ClientConn).Close() // fails only if it is already closed
 	}
-	for member, seat := range clusterstate.Seats(t.record()) {
+	for member, tenantMember := range clusterstate.TenantMembers(t.record()) {
 		if member != t.self {
-			t.set.sendNotRunning(seat.Host, t.self, member)
+			t.set.sendNotRunning(tenantMember.Host, t.self, member)
 		}
 	}
 }

@@ -52,9 +52,9 @@ func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	return sets[0], sets[1]
 }
 
-// seatOn opens a tunnel for the given tenant member. The returned function waits for the next event
+// tenantMemberOn opens a tunnel for the given tenant member. The returned function waits for the next event
 // that the member receives, and describes the event as text.
-func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
+func tenantMemberOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 	heard, way := make(chan string, 16), set.New(member, record)
 	way.Listen(Receiver{
 		Frame:    func(from uint64, frame []byte) { heard <- fmt.Sprintf("%d says %s", from, frame) },
@@ -75,7 +75,7 @@ func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 
 func TestFramesToStoppedTenantMemberAreReturnedToSender(t *testing.T) {
 	a, b := twoHosts(t, nil)
-	first, hears := seatOn(t, a, 101)
+	first, hears := tenantMemberOn(t, a, 101)
 	long := strings.Repeat("x", 2*returnedBytes)
 	for _, frame := range []string{"one", long} {
 		require.NoError(t, first.Send(102, peer.ChannelRequest, []byte(frame)))
@@ -84,7 +84,7 @@ func TestFramesToStoppedTenantMemberAreReturnedToSender(t *testing.T) {
 	require.Equal(t, "102 never got "+long[:returnedBytes], hears())
 	require.False(t, first.Alive(102))
 
-	second, secondHears := seatOn(t, b, 102)
+	second, secondHears := tenantMemberOn(t, b, 102)
 	require.NoError(t, first.Send(102, peer.ChannelRequest, []byte("two")))
 	require.Equal(t, "101 says two", secondHears())
 	require.NoError(t, second.Send(101, peer.ChannelRequest, []byte("three")))
@@ -99,14 +99,14 @@ func TestFramesToStoppedTenantMemberAreReturnedToSender(t *testing.T) {
 // Hosts of older releases neither return undeliverable frames nor understand returned frames.
 func TestOlderReleaseIsNotifiedWhenItSendsToAStoppedTenantMember(t *testing.T) {
 	a, _ := twoHosts(t, func(frame []byte) bool { return [8]byte(frame[9:]) == [8]byte{} })
-	first, hears := seatOn(t, a, 101)
+	first, hears := tenantMemberOn(t, a, 101)
 	require.NoError(t, first.Send(102, peer.ChannelRequest, []byte("one")))
 	require.Equal(t, "102 is down", hears())
 }
 
 func TestFramesFromTheWrongHostAreRejected(t *testing.T) {
 	a, _ := twoHosts(t, nil)
-	_, hears := seatOn(t, a, 101)
+	_, hears := tenantMemberOn(t, a, 101)
 	const toFirst = "\x00\x00\x00\x00\x00\x00\x00\x65"
 	a.Receive(3, wrap(102, noReceiver, []byte(toFirst+"forged")))
 	a.Receive(3, wrap(102, 101, nil))

@@ -136,10 +136,10 @@ func (h *Heads) Get(key []byte) State {
 	return State{Head: s.head, Known: true, unchanged: s.round != round, round: round}
 }
 
-// Answers reports whether the cache can answer a read of a key's metadata without the store, and
+// Has reports whether the cache can answer a read of a key's metadata without the store, and
 // also a read of its value if value is set. The key may be evicted at any time, so the result only
 // serves to choose the goroutine for the read.
-func (h *Heads) Answers(key []byte, value bool) bool {
+func (h *Heads) Has(key []byte, value bool) bool {
 	s := h.Get(key)
 	return s.Known && (!value || !s.Head.Exists)
 }

@@ -49,12 +49,14 @@ func (s *Sample) Boundaries(span keyspace.Span) (found []Boundary, obstacle stri
 	}
 	slices.SortFunc(order, func(i, j int) int { return bytes.Compare(requests[i].first, requests[j].first) })
 	ranges := slices.DeleteFunc(slices.Clone(requests), func(r request) bool { return r.end == nil })
-	if obstacle = hotKey; len(ranges) > len(requests)/2 {
+	obstacle = hotKey
+	if len(ranges) > len(requests)/2 {
 		obstacle = crossing
 	}
 	lead := 0 // older minus newer requests below the key
 	for below := 1; below < len(order); below++ {
-		if lead--; order[below-1] < len(order)/2 {
+		lead--
+		if order[below-1] < len(order)/2 {
 			lead += 2
 		}
 		b := Boundary{requests[order[below]].first, float64(below) / n}

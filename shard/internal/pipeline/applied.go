@@ -58,22 +58,22 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
-	if countRevisions(b.writes) >= answeredApart {
-		go answerApplied(b.writes, index, proposed, began)
+	if countRevisions(b.writes) >= respondApartFrom {
+		go respondApplied(b.writes, index, proposed, began)
 		return
 	}
-	answerApplied(b.writes, index, proposed, began)
+	respondApplied(b.writes, index, proposed, began)
 }
 
-// If an applied entry has at least answeredApart writes, their responses are sent on another
+// If an applied entry has at least respondApartFrom writes, their responses are sent on another
 // goroutine. Sending them would otherwise take half of the apply goroutine's time.
-const answeredApart = 64
+const respondApartFrom = 64
 
-// answerApplied sends the responses of applied writes. began is when their apply started.
-func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
-	o := Outcome{Index: index, Proposed: proposed, Applying: began, Answered: time.Now()}
+// respondApplied sends the responses of applied writes. began is when their apply started.
+func respondApplied(writes []*Write, index uint64, proposed, began time.Time) {
+	o := Outcome{Index: index, Proposed: proposed, Applying: began, Responded: time.Now()}
 	for _, w := range writes {
-		w.Sender.Answer(o)
+		w.Sender.Respond(o)
 	}
 }
 
@@ -115,9 +115,9 @@ func (p *Pipeline) Stop() {
 	p.mu.waiting = nil
 	reservation := p.mu.reservation
 	p.mu.reservation = nil
-	var unsettled []*Write
+	var undecided []*Write
 	for _, b := range p.mu.inflight {
-		unsettled = append(unsettled, b.writes...)
+		undecided = append(undecided, b.writes...)
 	}
 	p.mu.Unlock()
 	p.env.GroupCommitter.ended(p)
@@ -132,8 +132,8 @@ func (p *Pipeline) Stop() {
 	}
 	failSteps(steps, p.env.NotOwner())
 	// The outcome of these writes may now stay unknown for a long time.
-	for _, w := range unsettled {
-		w.Sender.Unsettled()
+	for _, w := range undecided {
+		w.Sender.Undecided()
 	}
 }
 
@@ -162,8 +162,8 @@ func (p *Pipeline) oldestTicketLocked() uint64 {
 	oldest := p.mu.ticket + 1
 	if len(p.mu.inflight) > 0 {
 		oldest = p.mu.inflight[0].ticket
-	} else if p.mu.asking != 0 {
-		oldest = p.mu.asking
+	} else if p.mu.requesting != 0 {
+		oldest = p.mu.requesting
 	}
 	for _, t := range p.mu.held {
 		oldest = min(oldest, t)

@@ -255,7 +255,7 @@ func launchAll(participants []participant, grant ownership.Grant, err error, giv
 		case a.writes[0].Foreign != nil:
 			a.batch = a.p.launch(a.writes, a.ticket)
 		default:
-			a.p.env.Observe(grant.Stamp)
+			a.p.env.Observe(grant.Reading)
 			for _, w := range a.writes {
 				w.assign(grant.First)
 				grant.First += int64(w.revisions())

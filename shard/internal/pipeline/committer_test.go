@@ -57,7 +57,7 @@ func TestGroupCommitStopsPollingProposalsAfterOwnershipEnds(t *testing.T) {
 type abandoned struct{ Sender }
 
 func (abandoned) Abandon(error) {}
-func (abandoned) Unsettled()    {}
+func (abandoned) Undecided()    {}
 
 func (s *silent) NotOwner() error { return nil }
 

@@ -63,7 +63,7 @@ func (p *Pipeline) Conclude(nextSeq, index uint64) {
 				continue
 			}
 			p.Discharge(w.Size)
-			w.Sender.Answer(Outcome{Index: index, Proposed: b.proposed, Applying: now, Answered: now})
+			w.Sender.Respond(Outcome{Index: index, Proposed: b.proposed, Applying: now, Responded: now})
 		}
 	}
 }

@@ -17,7 +17,7 @@ func (p *Pipeline) checkLaunchLocked() {
 	p.checkTurn()
 	n := len(p.mu.inflight)
 	b := p.mu.inflight[n-1]
-	invariants.Assert(p.mu.asking == 0 || b.ticket < p.mu.asking, "pipeline: batch %d overtakes writes that are requesting revisions", b.seq)
+	invariants.Assert(p.mu.requesting == 0 || b.ticket < p.mu.requesting, "pipeline: batch %d overtakes writes that are requesting revisions", b.seq)
 	if n > 1 {
 		before := p.mu.inflight[n-2]
 		invariants.Assert(before.seq < b.seq && before.ticket <= b.ticket,

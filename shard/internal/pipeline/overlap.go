@@ -140,18 +140,18 @@ func (p *Pipeline) releaseTurn() {
 	}
 }
 
-// mayAskLocked reports whether the pipeline's requests in flight allow another one.
-func (p *Pipeline) mayAskLocked() bool {
-	return p.mu.asking == 0 || !p.mu.overlapFrom.IsZero() && p.mu.reservation == nil && p.turnWanted.Load() == 0
+// mayRequestLocked reports whether the pipeline's requests in flight allow another one.
+func (p *Pipeline) mayRequestLocked() bool {
+	return p.mu.requesting == 0 || !p.mu.overlapFrom.IsZero() && p.mu.reservation == nil && p.turnWanted.Load() == 0
 }
 
 // beginRequestLocked records that a new batch requests revisions, and returns its ticket.
 func (p *Pipeline) beginRequestLocked(overlap bool, bytes int) uint64 {
 	p.mu.ticket++
 	if p.mu.requests == 0 {
-		p.mu.asking = p.mu.ticket
+		p.mu.requesting = p.mu.ticket
 	}
-	invariants.Assert(p.mu.ticket == p.mu.asking+uint64(p.mu.requests), "pipeline: a ticket was issued between overlapping requests")
+	invariants.Assert(p.mu.ticket == p.mu.requesting+uint64(p.mu.requests), "pipeline: a ticket was issued between overlapping requests")
 	p.mu.requests++
 	p.mu.overlapFrom = time.Time{}
 	// No request follows a large batch, so overlap adds at most BatchBytes to the bytes in flight.
@@ -163,8 +163,8 @@ func (p *Pipeline) beginRequestLocked(overlap bool, bytes int) uint64 {
 
 // endRequestLocked records that the oldest request for revisions has its result.
 func (p *Pipeline) endRequestLocked() {
-	p.mu.asking++
+	p.mu.requesting++
 	if p.mu.requests--; p.mu.requests == 0 {
-		p.mu.asking = 0
+		p.mu.requesting = 0
 	}
 }

@@ -78,9 +78,9 @@ func newFarShard(t *testing.T, sequencer *farSequencer) *farShard {
 	return s
 }
 
-func (s *farShard) Observe(ownership.Stamp) {}
-func (s *farShard) NotOwner() error         { return errDeposed }
-func (s *farShard) End()                    { s.over.Store(true); s.cancel(); s.p.Stop() }
+func (s *farShard) Observe(ownership.Reading) {}
+func (s *farShard) NotOwner() error           { return errDeposed }
+func (s *farShard) End()                      { s.over.Store(true); s.cancel(); s.p.Stop() }
 
 func (s *farShard) Propose(cmd []byte) (Proposal, error) {
 	var b command.Batch
@@ -103,8 +103,8 @@ func (s *farShard) Propose(cmd []byte) (Proposal, error) {
 type result chan error
 
 func (r result) Applied()          { r <- nil }
-func (r result) Answer(Outcome)    {}
-func (r result) Unsettled()        {}
+func (r result) Respond(Outcome)   {}
+func (r result) Undecided()        {}
 func (r result) Abandon(err error) { r <- err }
 
 // put starts a write, and returns after a quarter of a round trip.

@@ -87,8 +87,8 @@ type Pipeline struct {
 		// ticket is a counter that numbers the batches in the order in which they request
 		// revisions. asking is the oldest batch whose sequencer request is running, or 0. requests
 		// counts such batches, whose numbers are consecutive.
-		ticket, asking uint64
-		requests       int
+		ticket, requesting uint64
+		requests           int
 		// overlapFrom is when the last request began, or zero if no request may overlap it.
 		overlapFrom time.Time
 		waiting     []barrier
@@ -286,7 +286,7 @@ func (p *Pipeline) heldLocked() bool { return len(p.mu.held) > p.mu.passable }
 
 // openLocked reports whether the committer may request revisions for this pipeline.
 func (p *Pipeline) openLocked() bool {
-	return !p.mu.stopped && !p.mu.paused && p.mayAskLocked() && !p.heldLocked() && !p.ownWorkLocked() && !p.reservationDueLocked()
+	return !p.mu.stopped && !p.mu.paused && p.mayRequestLocked() && !p.heldLocked() && !p.ownWorkLocked() && !p.reservationDueLocked()
 }
 
 // writesReadyLocked reports whether the next batch of writes may be sent.
@@ -318,7 +318,7 @@ func (p *Pipeline) Run() {
 		p.turn.Lock()
 		defer p.turn.Unlock()
 	}()
-	delay := backoff.New(resendFirst, resendMax)
+	delay := backoff.NewBackoff(resendFirst, resendMax)
 	armed := false
 	for {
 		select {

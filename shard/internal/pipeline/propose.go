@@ -155,7 +155,7 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 		// Like all writes in flight, these writes are proposed again or failed when the next
 		// ownership claim applies.
 		for _, w := range writes {
-			w.Sender.Unsettled()
+			w.Sender.Undecided()
 		}
 		return nil
 	}

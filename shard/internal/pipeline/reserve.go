@@ -32,7 +32,7 @@ func (p *Pipeline) Reserve(h *Hold, done func(error)) {
 }
 
 func (p *Pipeline) reservationDueLocked() bool {
-	return p.mu.reservation != nil && p.mu.asking == 0 && !p.heldLocked() && !(p.mu.reservedLast && len(p.mu.queue) > 0)
+	return p.mu.reservation != nil && p.mu.requesting == 0 && !p.heldLocked() && !(p.mu.reservedLast && len(p.mu.queue) > 0)
 }
 
 func (p *Pipeline) grantReservation() {

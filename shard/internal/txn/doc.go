@@ -21,7 +21,7 @@
 //  3. A group never waits for a latch behind another cross-shard transaction.
 //  4. A staged part is never proposed again in a later epoch. If its decision is lost with its
 //     epoch, the writes behind the decision are not proposed again either.
-//  5. A shard that is frozen for a merge still responds to inquiries (AnswerFrozen). Otherwise two
+//  5. A shard that is frozen for a merge still responds to inquiries (RespondFrozen). Otherwise two
 //     merges could each wait for a part whose other shard the other merge has frozen.
 //  6. A part is staged only under its reservation, and only after its writes have been validated.
 //  7. At most one group is committed but not applied. Every holder of latches reads on top of that

@@ -81,7 +81,7 @@ type Tenure interface {
 	// HasQuorum returns false if the shard is known to lack quorum.
 	HasQuorum() bool
 	// EnsureReadLease calls done once the read lease covers the stamp.
-	EnsureReadLease(ctx context.Context, s ownership.Stamp, done func(error))
+	EnsureReadLease(ctx context.Context, s ownership.Reading, done func(error))
 
 	// View, Store and AppliedRevision return the replica's applied state.
 	View() *shardstate.View

@@ -70,7 +70,7 @@ func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply)
 func (p *part) cached() bool {
 	for _, txn := range p.group.request.Txns {
 		for _, k := range txn.Keys {
-			if !p.x.env.Heads.Answers(k.GetStart(), k.GetValues() && p.req.Session != nil) {
+			if !p.x.env.Heads.Has(k.GetStart(), k.GetValues() && p.req.Session != nil) {
 				return false
 			}
 		}
@@ -88,12 +88,12 @@ func (x *Table) loadHeads(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply
 			continue
 		}
 		for _, k := range txn.Keys {
-			if spanOf(k).IsKey() && !x.env.Heads.Answers(k.Start, false) {
+			if spanOf(k).IsKey() && !x.env.Heads.Has(k.Start, false) {
 				missing = append(missing, k.Start)
 			}
 		}
 	}
-	workers.Each(slices.CompactFunc(missing, bytes.Equal), x.env.GoLookup, func(key []byte) {
+	workers.ParallelEach(slices.CompactFunc(missing, bytes.Equal), x.env.GoLookup, func(key []byte) {
 		r := x.env.NewReader()
 		defer r.Close()
 		// After an error, the key is not cached. readGroup reads it again, and reports the error.

@@ -101,7 +101,7 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 	return result.reply, awaited, result.err
 }
 
-// AnswerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
+// RespondFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
 // merge. All steps fail, except a release and a query for the outcome of a parallel commit
 // (invariant 5 of doc.go). If the shard froze after that commit began, the response is "aborted".
 //
@@ -114,7 +114,7 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 // This replica may instead have frozen before the commit began, if it lags or its keys have been
 // merged away. Its generation or epoch is then older than the one in the query, and the query
 // fails. A step that fails gets the error refusal.
-func (x *Table) AnswerFrozen(req *Request, refusal error) {
+func (x *Table) RespondFrozen(req *Request, refusal error) {
 	if req.Part.GetRelease() != nil {
 		// A group without latches may have reserved the shard while it froze.
 		x.doRelease(req)

@@ -46,7 +46,7 @@ func (x *Table) Recover() {
 	// A new owner asks for the outcomes of its predecessor's parts right away.
 	asking := len(x.overdueLocked(time.Now())) > 0
 	x.env.Goroutines.Go(func() {
-		delay := backoff.New(minInquiryDelay, recoverInterval)
+		delay := backoff.NewBackoff(minInquiryDelay, recoverInterval)
 		for {
 			wait := recoverInterval
 			if asking {

@@ -129,7 +129,7 @@ func (x *Table) doTouch(req *Request) {
 // different owner of this shard could have changed the keys up to that revision. doConfirm rules
 // that out by checking the read lease.
 func (x *Table) doConfirm(req *Request, c *kvdpb.PartConfirm) {
-	s := stampOf(c)
+	s := readingOf(c)
 	x.env.Observe(s)
 	x.env.EnsureReadLease(req.Ctx, s, func(err error) {
 		p := x.take(req)
@@ -160,6 +160,6 @@ func (p *part) watchCoordinatorLocked(session context.Context) {
 	}
 }
 
-func stampOf(c *kvdpb.PartConfirm) ownership.Stamp {
-	return ownership.Stamp{SeqEpoch: c.GetSeqEpoch(), Reading: time.Duration(c.GetReading())}
+func readingOf(c *kvdpb.PartConfirm) ownership.Reading {
+	return ownership.Reading{SeqEpoch: c.GetSeqEpoch(), Reading: time.Duration(c.GetReading())}
 }

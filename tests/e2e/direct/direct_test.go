@@ -101,6 +101,6 @@ func TestDirectClientsStayLinearizableUnderFaults(t *testing.T) {
 		Only: []string{"kill-owner", "pause-owner", "restart-owner", "transfer", "split", "merge", "move"},
 	})
 	require.NoError(t, err)
-	require.Greater(t, result.Report.Answered, 100, "the round says little: %+v", result)
+	require.Greater(t, result.Report.Succeeded, 100, "the round says little: %+v", result)
 	t.Log(strings.TrimSpace(fmt.Sprintf("%+v", result)))
 }

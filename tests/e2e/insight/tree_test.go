@@ -54,7 +54,8 @@ func TestKeyTreeCoversAllShardsAndHidesKeysTheUserMayNotRead(t *testing.T) {
 			require.EqualValues(t, 100, n)
 		}
 		require.Less(t, page, 2)
-		if req.From = resp.Next; len(resp.Next) == 0 {
+		req.From = resp.Next
+		if len(resp.Next) == 0 {
 			break
 		}
 	}

@@ -244,7 +244,8 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	as := func(server, signer *cluster.Certs, user string) *tls.Config {
 		conf, err := server.AnonymousConfig()
 		require.NoError(t, err)
-		if conf.ClientSessionCache = tickets; signer != nil {
+		conf.ClientSessionCache = tickets
+		if signer != nil {
 			cert, key, err := signer.Client(t.TempDir(), user)
 			require.NoError(t, err)
 			pair, err := tls.LoadX509KeyPair(cert, key)

@@ -19,15 +19,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// seatDirs returns the directories of the tenant members on a host.
-func seatDirs(t require.TestingT, m *cluster.Member) []string {
+// tenantMemberDirs returns the directories of the tenant members on a host.
+func tenantMemberDirs(t require.TestingT, m *cluster.Member) []string {
 	dirs, err := filepath.Glob(filepath.Join(m.DataDir, "tenants", "*"))
 	require.NoError(t, err)
 	return dirs
 }
 
-// waitForSeatDirs waits until each running host has exactly the directories of its tenant members.
-func (h *hosts) waitForSeatDirs() {
+// waitForTenantMemberDirs waits until each running host has exactly the directories of its tenant members.
+func (h *hosts) waitForTenantMemberDirs() {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
 		want := map[string]int{}
@@ -38,7 +38,7 @@ func (h *hosts) waitForSeatDirs() {
 		}
 		for _, m := range h.Members {
 			if m.Running() {
-				require.Len(t, seatDirs(t, m), want[m.Name], m.Name)
+				require.Len(t, tenantMemberDirs(t, m), want[m.Name], m.Name)
 			}
 		}
 	})
@@ -81,7 +81,7 @@ func TestTenantKeepsDataThroughRenameUndeleteAndRestore(t *testing.T) {
 	h.fails("tenant create c --bytes 1B --from "+file, "raise the quota with --bytes")
 	h.fails("tenant create a --from "+file, "tenant a already exists")
 	require.Len(t, h.list(t), 1)
-	h.waitForSeatDirs()
+	h.waitForTenantMemberDirs()
 
 	events := a.Watch(h.ctx, "k", clientv3.WithRev(today+1))
 	h.run("tenant restore a " + file)
@@ -105,7 +105,7 @@ func TestTenantKeepsDataThroughRenameUndeleteAndRestore(t *testing.T) {
 	h.run("tenant create late")
 	require.NoError(t, away.Restart(h.ctx))
 	require.Len(t, h.waitForMembers(3), 3)
-	h.waitForSeatDirs()
+	h.waitForTenantMemberDirs()
 	require.NoError(t, h.StopAll(h.ctx))
 	require.NoError(t, h.StartAll(h.ctx))
 	require.Equal(t, "yesterday", h.value(h.client("a", nil), "k"))
@@ -175,7 +175,7 @@ func TestAcknowledgedTenantOperationsSurviveClusterCrash(t *testing.T) {
 			require.Equal(t, name, h.value(h.client(name, nil), "k"))
 		}
 	}
-	h.waitForSeatDirs()
+	h.waitForTenantMemberDirs()
 }
 
 // TestShutdownDoesNotWaitForTenantsBeingCreated checks that shutdown does not wait for new tenants

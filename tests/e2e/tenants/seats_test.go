@@ -62,7 +62,7 @@ func TestTenantsGrowAndShrinkWithTheHostCluster(t *testing.T) {
 	h.fails("member safe-to-stop m2", "3 tenants (a, b, c (deleted))")
 	newest := h.add()
 	h.until(func(t *assert.CollectT) { require.NoError(t, newest.Readiness(h.ctx)) })
-	require.Len(t, seatDirs(t, newest), len(names), "it is not ready before it has its seats")
+	require.Len(t, tenantMemberDirs(t, newest), len(names), "it is not ready before it has its seats")
 	h.waitForMembers(3)
 	h.retry("status")
 
@@ -90,7 +90,7 @@ func TestCorruptTenantMemberIsRebuilt(t *testing.T) {
 	m := h.Members[0]
 	h.retry("member safe-to-stop " + m.Name)
 	require.NoError(t, m.Stop(h.ctx))
-	before := seatDirs(t, m)
+	before := tenantMemberDirs(t, m)
 	require.NoError(t, filepath.WalkDir(filepath.Join(before[0], "placement"), func(path string, _ os.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".sst") {
 			return err
@@ -101,8 +101,8 @@ func TestCorruptTenantMemberIsRebuilt(t *testing.T) {
 	require.NoError(t, m.WaitLog(h.ctx, "a tenant member cannot run"))
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"), "its clients are carried to another seat")
 	h.waitForMembers(3)
-	h.waitForSeatDirs()
-	after := seatDirs(t, m)
+	h.waitForTenantMemberDirs()
+	after := tenantMemberDirs(t, m)
 	require.NotEqual(t, before[0], after[0])
 	require.Equal(t, before[1], after[1])
 

@@ -52,7 +52,8 @@ func (w Write) Encode(buf []byte) (key string, value []byte) {
 	share := n.Float64() // its square makes a few workloads large, and most small
 	p := pod{message: message{buf}, Write: w, workload: &all[int(share*share*float64(len(all)))], names: n}
 	p.name = p.workload.name + "-" + n.suffix(5)
-	if key = Prefix + p.workload.namespace + "/" + p.name; w.Phase == Deleted {
+	key = Prefix + p.workload.namespace + "/" + p.name
+	if w.Phase == Deleted {
 		return key, buf
 	}
 	p.uid, p.token, p.ip, p.sandbox = n.uid(), "kube-api-access-"+n.suffix(5), n.address(), n.hex(64)
@@ -77,14 +78,17 @@ func (p *pod) metadata() {
 	p.text(2, p.workload.name+"-")
 	p.text(3, p.workload.namespace)
 	p.text(5, p.uid)
-	if p.at(8, Created); p.Phase >= Terminating {
+	p.at(8, Created)
+	if p.Phase >= Terminating {
 		p.at(9, Terminating)
 	}
-	if p.raw(p.workload.metadata); p.Phase >= Running {
+	p.raw(p.workload.metadata)
+	if p.Phase >= Running {
 		p.tuple(12, "network.example/sandbox", p.sandbox)
 		p.tuple(12, "network.example/address", p.ip+"/32")
 	}
-	if p.managedFields("kube-controller-manager", Created, p.workload.managedFields); p.Phase >= Starting {
+	p.managedFields("kube-controller-manager", Created, p.workload.managedFields)
+	if p.Phase >= Starting {
 		p.managedFields("kubelet", p.Phase, kubeletFields)
 	}
 }
@@ -114,7 +118,8 @@ func (p *pod) spec() {
 		}
 		p.nested(field, func() { p.raw(c.beforeToken); p.mount(p.token, tokenPath); p.raw(c.afterToken) })
 	}
-	if p.raw(p.workload.spec); p.Phase >= Scheduled {
+	p.raw(p.workload.spec)
+	if p.Phase >= Scheduled {
 		p.text(10, "node-"+strings.ReplaceAll(p.node, ".", "-")+".compute.example")
 	}
 }
@@ -127,7 +132,8 @@ func (p *pod) status() {
 	} else {
 		p.text(1, "Pending")
 	}
-	if p.text(9, "Guaranteed"); p.Phase >= Scheduled {
+	p.text(9, "Guaranteed")
+	if p.Phase >= Scheduled {
 		p.condition(conditions[0], Scheduled, true)
 	}
 	if p.Phase < Starting {
@@ -151,7 +157,8 @@ func (p *pod) status() {
 func (p *pod) condition(name string, since Phase, holds bool) {
 	p.nested(2, func() {
 		p.text(1, name)
-		if p.at(4, since); holds {
+		p.at(4, since)
+		if holds {
 			p.text(2, "True")
 			return
 		}
@@ -173,7 +180,8 @@ func (p *pod) containerStatus(c container) {
 			p.nested(2, func() { p.at(1, Running) })
 		}
 	})
-	if p.text(6, c.image); p.Phase >= Running {
+	p.text(6, c.image)
+	if p.Phase >= Running {
 		p.text(7, c.image)
 		p.text(8, "containerd://"+p.names.hex(64))
 		p.nested(11, func() { p.raw(c.resources) })

@@ -16,7 +16,8 @@ func TestPodsPassThroughEveryPhaseAndTheirNumberLevelsOff(t *testing.T) {
 			break
 		}
 		require.Equal(t, next[w.Pod], w.Phase, "pod %d", w.Pod)
-		if next[w.Pod]++; w.Phase == Deleted {
+		next[w.Pod]++
+		if w.Phase == Deleted {
 			delete(next, w.Pod)
 		}
 	}

@@ -43,7 +43,8 @@ func EtcdRelease(t testing.TB, release string) (etcd, tool string) {
 	if dir == "" {
 		t.Skip("needs several etcd releases: run make test-etcds")
 	}
-	if tool = "etcdutl"; release == "3.4" {
+	tool = "etcdutl"
+	if release == "3.4" {
 		tool = "etcdctl"
 	}
 	return filepath.Join(dir, release, "etcd"), filepath.Join(dir, release, tool)

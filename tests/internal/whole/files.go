@@ -55,7 +55,8 @@ func (p *process) resolve(dirfd uintptr, path string, follow bool) (*disk.Disk, 
 	if f := p.files.open[dirfd]; f != nil && !strings.HasPrefix(path, "/") {
 		d, from = f.disk, f.node
 	} else if rest, ok := strings.CutPrefix(path, SharedDir); ok {
-		if d, path = p.machine.w.Shared, "/"+rest; p.machine.w.SharedFails {
+		d, path = p.machine.w.Shared, "/"+rest
+		if p.machine.w.SharedFails {
 			return d, disk.Place{}, unix.EIO
 		}
 	} else {

@@ -197,7 +197,8 @@ func settle() { time.Sleep(time.Nanosecond) }
 // kill ends the simulated process, and reports whether the process was still alive. Pass true to
 // simulate a power loss, in which the peers do not see their connections being reset.
 func (p *process) kill(power bool) bool {
-	if settle(); p.dead {
+	settle()
+	if p.dead {
 		return false
 	}
 	m := p.machine
@@ -273,14 +274,16 @@ func (m *Machine) Stop() {
 
 // Pause simulates SIGSTOP: it freezes the member until Resume is called.
 func (m *Machine) Pause() {
-	if settle(); m.Running() {
+	settle()
+	if m.Running() {
 		rt.stop(m.process.id, false)
 	}
 }
 
 // Suspend pauses the member and stops all clocks of the machine, as a hypervisor can.
 func (m *Machine) Suspend() {
-	if m.Pause(); m.Running() && m.clock.stoppedAt == 0 {
+	m.Pause()
+	if m.Running() && m.clock.stoppedAt == 0 {
 		m.clock.stoppedAt = m.w.Now()
 	}
 }

@@ -110,7 +110,8 @@ func (n *Network) closeAll(m *Machine) { n.release(m, (*conn).abort) }
 // response to a packet: a retransmission, new data or a keep-alive.
 func (n *Network) forgetAll(m *Machine) {
 	n.release(m, func(c *conn) {
-		if c.forgotten = true; c.unread > 0 {
+		c.forgotten = true
+		if c.unread > 0 {
 			c.abort()
 		} else {
 			time.AfterFunc(keepAliveTime, c.abort)
@@ -150,7 +151,8 @@ func (n *Network) listen(address string) (net.Listener, error) {
 		return nil, err
 	}
 	p := n.w.current()
-	if p.gate(); n.listenerAt(at) != nil {
+	p.gate()
+	if n.listenerAt(at) != nil {
 		return nil, syscall.EADDRINUSE
 	}
 	l := &listener{n: n, p: p, at: at}

@@ -125,7 +125,8 @@ func (w *World) noteLimits() {
 func collectGarbage() {
 	live := uint64(0)
 	for range time.Tick(200 * time.Millisecond) {
-		if synctest.Wait(); rt.heap() > live+max(live, 128<<20) {
+		synctest.Wait()
+		if rt.heap() > live+max(live, 128<<20) {
 			rt.collect()
 			live = rt.heap()
 		}

@@ -43,10 +43,12 @@ func run() (err error) {
 	flag.StringVar(&s.logLevel, "log-level", "info", "log level of the members; another level may change the run")
 	flag.BoolVar(&s.stacks, "stacks", false, "print the stacks of all goroutines when a seed fails")
 	flag.IntVar(&s.parallel, "parallel", runtime.GOMAXPROCS(0), "number of seeds to run at a time")
-	if flag.Parse(); flag.NArg() > 0 || s.parallel < 1 {
+	flag.Parse()
+	if flag.NArg() > 0 || s.parallel < 1 {
 		return fmt.Errorf("invalid arguments %q; see -help", os.Args[1:])
 	}
-	if s.source, err = os.Getwd(); *cover {
+	s.source, err = os.Getwd()
+	if *cover {
 		s.coverage = &coverage{runs: map[string]int{}}
 		s.source, err = copySource()
 	}

@@ -127,7 +127,8 @@ func (d *directory) describe() *Info {
 	}
 	if h := d.log.hole; h != nil {
 		info.Hole, info.LastTerm, info.LastIndex = h.Error(), max(info.LastTerm, h.last.term), max(info.LastIndex, h.last.index)
-		if info.Term = max(info.Term, info.LastTerm); len(info.Voters) == 1 {
+		info.Term = max(info.Term, info.LastTerm)
+		if len(info.Voters) == 1 {
 			obstacle("%s", info.Hole)
 		} else {
 			info.Warnings = append(info.Warnings, h.describe()+"; the conversion succeeds only if another member has the later records")

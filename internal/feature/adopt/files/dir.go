@@ -30,7 +30,7 @@ const (
 	// finishedName is the name of etcd's data while Finish deletes it. It is in the same directory
 	// as keptName, so that relative symbolic links keep their targets.
 	finishedName = "etcd-member.finished"
-	stampName    = "kvd.json"
+	identityName = "kvd.json"
 )
 
 // Stage says how far the conversion of a data directory has come.
@@ -59,7 +59,7 @@ func Look(path string) (Stage, error) {
 	}
 	_, member := find(memberName)
 	_, kept := find(keptName)
-	stamped, _ := find(stampName)
+	stamped, _ := find(identityName)
 	switch {
 	case failed != nil:
 		return Unrelated, fmt.Errorf("read data directory: %w", failed)
@@ -218,7 +218,7 @@ func (d *Dir) save(r Record) error {
 	if err := os.MkdirAll(d.join(workName), 0o700); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(d.join(workName, recordName), append(text, '\n')); err != nil {
+	if err := durable.WriteAtomically(d.join(workName, recordName), append(text, '\n')); err != nil {
 		return err
 	}
 	d.Record = r
@@ -235,7 +235,8 @@ func (d *Dir) Fence(walDir string) error {
 	}
 	if d.Record.Fence == 0 {
 		r := d.Record
-		if r.Fence = randomID(); r.Claim == 0 {
+		r.Fence = randomID()
+		if r.Claim == 0 {
 			home, err := placeOf(d.path)
 			if err != nil {
 				return err

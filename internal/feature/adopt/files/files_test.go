@@ -55,7 +55,7 @@ func (m *member) convert() *datadir.Dir {
 	store, err := d.Claim()
 	require.NoError(m.t, err)
 	m.t.Cleanup(func() { _ = store.Close() })
-	require.NoError(m.t, store.WriteStamp(datadir.Stamp{ClusterID: 1, MemberID: 2, Level: version.Level10}))
+	require.NoError(m.t, store.WriteIdentity(datadir.Identity{ClusterID: 1, MemberID: 2, Level: version.Level10}))
 	for _, name := range []string{"shards/2/file", "tenants/1-2/file", "recovery.installed"} {
 		m.write(m.path, name)
 	}

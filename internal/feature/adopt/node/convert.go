@@ -202,12 +202,12 @@ func (c *conversion) publish() {
 
 // follow carries out decisions until the store is built.
 func (c *conversion) follow(ctx context.Context) error {
-	ask, delay := c.report.Load().Voters, backoff.New(pollFirst, pollMax)
+	ask, delay := c.report.Load().Voters, backoff.NewBackoff(pollFirst, pollMax)
 	for ctx.Err() == nil {
 		activity.From(ctx).Phase("")
-		round, silent := c.peers.ask(ctx, ask)
+		round, silent := c.peers.query(ctx, ask)
 		d := adopt.Decide(c.report.Load(), round)
-		ask = d.Ask
+		ask = d.Query
 		var err error
 		switch d.Action {
 		case adopt.Wait:
@@ -285,7 +285,7 @@ func (c *conversion) build(ctx context.Context, plan *adopt.Plan) error {
 	if err != nil {
 		return err
 	}
-	err = store.WriteStamp(datadir.Stamp{
+	err = store.WriteIdentity(datadir.Identity{
 		ClusterID: datadir.ID(c.info.ClusterID), MemberID: datadir.ID(c.info.MemberID), Name: c.cfg.Name,
 		Level: version.Level10, Incarnation: datadir.ID(plan.ID()),
 	})
@@ -393,7 +393,7 @@ func checkWALDir(cfg *config.Config, wal string) error {
 
 // checkSpace requires space for the snapshot file and for the store, which is at most as large.
 func checkSpace(cfg *config.Config, info *etcddir.Info) error {
-	disks, err := space.Room(cfg.DataDir)
+	disks, err := space.Measure(cfg.DataDir)
 	if err != nil || len(disks) == 0 {
 		return err
 	}

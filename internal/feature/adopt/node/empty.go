@@ -48,7 +48,7 @@ func awaitEmptyPeers(ctx context.Context, cfg *config.Config, log *zap.Logger) e
 	}
 	defer stopServing()
 	var waiting waitLog
-	for delay := backoff.New(pollFirst, pollMax); ctx.Err() == nil; delay.Wait(ctx) {
+	for delay := backoff.NewBackoff(pollFirst, pollMax); ctx.Err() == nil; delay.Wait(ctx) {
 		blocking := p.mayHaveData(ctx, cluster.Members)
 		if blocking == "" {
 			return nil
@@ -75,7 +75,7 @@ func (p *peers) mayHaveData(ctx context.Context, initial []*kvdpb.Member) string
 	for _, m := range initial {
 		members = append(members, adopt.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls})
 	}
-	round, failures := p.ask(ctx, members)
+	round, failures := p.query(ctx, members)
 	var withData, unreachable []string
 	kvdRuns := false
 	for _, m := range members {

@@ -46,7 +46,7 @@ func TestOnlyReportsOfTheExpectedMemberCount(t *testing.T) {
 	etcd := httptest.NewServer(http.NotFoundHandler())
 	defer etcd.Close()
 	good := waitingPeer(t, &adopt.Report{Cluster: 7, Member: 2, Fence: 1<<63 + 1}, "")
-	round, silent := testPeers(t).ask(t.Context(), []adopt.Member{
+	round, silent := testPeers(t).query(t.Context(), []adopt.Member{
 		{ID: 2, PeerURLs: []string{"unix://" + filepath.Join(t.TempDir(), "missing"), good.PeerURLs[0]}},
 		waitingPeer(t, &adopt.Report{Cluster: 8, Member: 3}, ""),
 		{ID: 4, PeerURLs: good.PeerURLs},
@@ -64,7 +64,7 @@ func TestFetchAcceptsOnlyThePlansFile(t *testing.T) {
 	plan := &adopt.Plan{Source: 2, SHA256: sum[:], Size: 4}
 	fetch := func(stored *adopt.Plan, content, to string) error {
 		p := testPeers(t)
-		p.ask(t.Context(), []adopt.Member{waitingPeer(t, &adopt.Report{Cluster: 7, Member: 2, Plan: stored}, content)})
+		p.query(t.Context(), []adopt.Member{waitingPeer(t, &adopt.Report{Cluster: 7, Member: 2, Plan: stored}, content)})
 		return p.fetch(t.Context(), plan, to)
 	}
 	to := filepath.Join(t.TempDir(), "copy")
@@ -109,7 +109,8 @@ func TestCheckRejectsFlagsThatDoNotFit(t *testing.T) {
 	} {
 		cfg := &config.Config{Name: "m1", DataDir: t.TempDir(), DiskReserveBytes: -1}
 		info := &etcddir.Info{MemberID: 1, Members: []etcddir.Member{{ID: 1, Name: "m1", PeerURLs: []string{"http://m1:2380"}}}}
-		if change(cfg, info); want == "" {
+		change(cfg, info)
+		if want == "" {
 			require.NoError(t, Check(cfg, info))
 		} else {
 			require.ErrorContains(t, Check(cfg, info), want)

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// askTimeout limits one request for a report.
-	askTimeout = 3 * time.Second
+	// requestTimeout limits one request for a report.
+	requestTimeout = 3 * time.Second
 	// stallTimeout ends a transfer that receives less than fetchChunk bytes in that time.
 	stallTimeout = 30 * time.Second
 	fetchChunk   = 1 << 20
@@ -74,8 +74,8 @@ func (p *peers) close() {
 	}
 }
 
-// ask asks the members for their reports. It also returns why each other member sent none.
-func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Round, silent map[uint64]error) {
+// query asks the members for their reports. It also returns why each other member sent none.
+func (p *peers) query(ctx context.Context, members []adopt.Member) (round adopt.Round, silent map[uint64]error) {
 	round, silent = adopt.Round{Reports: map[uint64]*adopt.Report{}, Converted: map[uint64]bool{}}, map[uint64]error{}
 	var wg sync.WaitGroup
 	for _, m := range members {
@@ -83,15 +83,16 @@ func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Ro
 			continue
 		}
 		// Try all URLs at once, because any of them may hang.
-		asking, cancel := context.WithTimeout(ctx, askTimeout)
+		asking, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		errs := make([]error, len(m.PeerURLs))
 		for i, peerURL := range m.PeerURLs {
 			wg.Go(func() {
-				report, err := p.askAt(asking, peerURL, m.ID)
+				report, err := p.queryAt(asking, peerURL, m.ID)
 				p.mu.Lock()
 				defer p.mu.Unlock()
-				switch errs[i] = err; {
+				errs[i] = err
+				switch {
 				case err == nil:
 					round.Reports[m.ID], p.mu.reached[m.ID] = report, peerURL
 					cancel()
@@ -111,8 +112,8 @@ func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Ro
 
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// askAt asks a member at one of its URLs. The error completes a sentence about that member.
-func (p *peers) askAt(ctx context.Context, peerURL string, member uint64) (*adopt.Report, error) {
+// queryAt asks a member at one of its URLs. The error completes a sentence about that member.
+func (p *peers) queryAt(ctx context.Context, peerURL string, member uint64) (*adopt.Report, error) {
 	resp, err := p.get(ctx, peerURL, reportPath)
 	if err != nil {
 		probed := peer.Probe(ctx, peerURL, p.tls, p.cluster, p.self, member)
@@ -214,7 +215,7 @@ func (p *peers) get(ctx context.Context, peerURL, path string) (*http.Response, 
 
 // dial connects to a peer URL, with TLS if the URL asks for it.
 func (p *peers) dial(ctx context.Context, peerURL string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout) // net/http lets a dial outlive its request
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout) // net/http lets a dial outlive its request
 	defer cancel()
 	u, err := url.Parse(peerURL)
 	if err != nil {

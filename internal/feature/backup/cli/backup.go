@@ -107,10 +107,10 @@ type backupMember struct {
 	// backup.
 	GapFrom int64 `json:"gapFrom,omitempty"`
 	GapTo   int64 `json:"gapTo,omitempty"`
-	// Line is the backup timeline that the member writes. Windows lists the periods of that
+	// Timeline is the backup timeline that the member writes. Windows lists the periods of that
 	// timeline that can be restored.
-	Line    string         `json:"line,omitempty"`
-	Windows []backupWindow `json:"windows,omitempty"`
+	Timeline string         `json:"line,omitempty"`
+	Windows  []backupWindow `json:"windows,omitempty"`
 	// Problem describes anything that is wrong with the backup other than lag.
 	Problem string `json:"problem,omitempty"`
 }
@@ -133,7 +133,7 @@ func (b *backupStatus) writer() (best *backupMember) {
 	return best
 }
 
-func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, error) {
+func queryBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, error) {
 	b := &backupStatus{Members: []backupMember{}}
 	return b, cli.WithClient(cmd, global, func(ctx context.Context, client *clientv3.Client, _ kvdpb.ShardAdminClient) error {
 		s, err := backupclient.ReadState(ctx, client.ActiveConnection())
@@ -184,7 +184,7 @@ func (b *backupStatus) add(member string, r *kvdpb.ArchiverReport) {
 	one := backupMember{
 		Member: member, Target: r.Target, Writing: r.Writing, Revision: r.Revision, BehindSeconds: r.BehindSeconds,
 		Error: r.Error, BaseRevision: r.BaseRevision, BaseSeconds: r.BaseSeconds, Keys: r.Keys, GapFrom: r.GapFrom, GapTo: r.GapTo,
-		Line: r.Line, Problem: r.Problem,
+		Timeline: r.Line, Problem: r.Problem,
 	}
 	for _, w := range r.Windows {
 		one.Windows = append(one.Windows, backupWindow{w.FromRevision, time.UnixMilli(w.FromMs), w.ToRevision, time.UnixMilli(w.ToMs)})
@@ -196,7 +196,7 @@ func (b *backupStatus) add(member string, r *kvdpb.ArchiverReport) {
 }
 
 func showBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
-	b, err := askBackup(cmd, global)
+	b, err := queryBackup(cmd, global)
 	if err != nil {
 		return err
 	}
@@ -222,11 +222,11 @@ func (b *backupStatus) print(cmd *cobra.Command, format string) error {
 		fmt.Fprintln(cmd.OutOrStdout())
 		return b.AlsoIncluded.show(cmd.OutOrStdout())
 	}
-	return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+	return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 }
 
 func (b *backupStatus) show(out io.Writer) error {
-	if b.Target == "" && b.Paused && b.cluster != suggest.Host {
+	if b.Target == "" && b.Paused && b.cluster != suggest.HostCluster {
 		_, err := fmt.Fprintf(out, "There is no continuous backup of the tenant's own. Any part in the host cluster's backup is %s.\n", backupclient.Paused)
 		return err
 	}
@@ -271,39 +271,39 @@ func (b *backupStatus) show(out io.Writer) error {
 // show prints the rows that describe the progress of the writing member.
 func (m *backupMember) show(w io.Writer) {
 	if m.Keys > 0 {
-		fmt.Fprintf(w, "Encrypted\tfor %s\n", output.Count(int64(m.Keys), "public key"))
+		fmt.Fprintf(w, "Encrypted\tfor %s\n", output.FormatCount(int64(m.Keys), "public key"))
 	} else {
 		fmt.Fprintln(w, "Encrypted\tno")
 	}
 	fmt.Fprintf(w, "Written by\t%s\n", output.OneLine(m.Member))
-	unlisted := m.Line == ""
+	unlisted := m.Timeline == ""
 	if unlisted {
 		fmt.Fprint(w, "Stored\tunknown")
 	} else {
 		fmt.Fprintf(w, "Stored\tup to revision %d", m.Revision)
 	}
 	if m.BehindSeconds > 0 {
-		fmt.Fprintf(w, "; later changes have been waiting for %s (the cluster keeps them for up to a day)", output.Seconds(m.BehindSeconds))
+		fmt.Fprintf(w, "; later changes have been waiting for %s (the cluster keeps them for up to a day)", output.FormatSeconds(m.BehindSeconds))
 	}
 	fmt.Fprintln(w)
 	switch {
 	case m.BaseRevision > 0:
 		fmt.Fprintf(w, "Newest base\trevision %d, %s ago\nOldest moment\t%s\n",
-			m.BaseRevision, output.Seconds(m.BaseSeconds), output.Time(m.Oldest.Add(time.Second-1)))
+			m.BaseRevision, output.FormatSeconds(m.BaseSeconds), output.FormatTime(m.Oldest.Add(time.Second-1)))
 	case unlisted:
 		fmt.Fprintln(w, "Newest base\tunknown until the member has read the storage")
-	case timelines.IsLater(m.Line):
+	case timelines.IsLater(m.Timeline):
 		fmt.Fprintln(w, "Newest base\tnone yet in this timeline; kvctl backup list shows earlier timelines")
 	default:
 		fmt.Fprintln(w, "Newest base\tnone yet: nothing can be restored")
 	}
 	for _, r := range m.Windows {
 		fmt.Fprintf(w, "Restorable\t%s\n", archive.Window{
-			From: archive.Moment{Revision: r.FromRevision, Time: r.From}, To: archive.Moment{Revision: r.ToRevision, Time: r.To},
+			From: archive.PointInTime{Revision: r.FromRevision, Time: r.From}, To: archive.PointInTime{Revision: r.ToRevision, Time: r.To},
 		})
 	}
-	if m.Line != "" {
-		fmt.Fprintf(w, "Timeline\t%s\n", output.OneLine(m.Line))
+	if m.Timeline != "" {
+		fmt.Fprintf(w, "Timeline\t%s\n", output.OneLine(m.Timeline))
 	}
 	if m.GapFrom > 0 {
 		fmt.Fprintf(w, "Missing\trevisions %d to %d cannot be restored: their files are lost or corrupt, or were never stored\n", m.GapFrom, m.GapTo)

@@ -56,7 +56,7 @@ func TestBackupStatusShowsTargetProgressAndProblems(t *testing.T) {
 	oldest := time.Date(2026, 12, 1, 14, 5, 0, 0, time.UTC)
 	b := &backupStatus{Target: "file:///mnt", KeepDays: 30, Members: []backupMember{
 		{Member: "m1", Writing: true, BehindSeconds: 90, Error: "there is\nno directory"},
-		{Member: "m2", Writing: true, BehindSeconds: 2, Revision: 70, Line: "0000000000000007-0000",
+		{Member: "m2", Writing: true, BehindSeconds: 2, Revision: 70, Timeline: "0000000000000007-0000",
 			BaseRevision: 5, BaseSeconds: 7200, Oldest: &oldest, Keys: 1, GapFrom: 21, GapTo: 30},
 	}}
 	var out bytes.Buffer
@@ -80,7 +80,7 @@ func TestBackupVerifyPrintsRestorableRevisions(t *testing.T) {
 func TestBackupStatusClaimsNothingAboutUnseenFiles(t *testing.T) {
 	for want, b := range map[string]backupStatus{
 		"unknown until":     {Members: []backupMember{{Writing: true, Error: "there is no directory"}}},
-		"earlier timelines": {Members: []backupMember{{Writing: true, Revision: 5, Line: "0000000000000007-0001"}}},
+		"earlier timelines": {Members: []backupMember{{Writing: true, Revision: 5, Timeline: "0000000000000007-0001"}}},
 		"paused":            {Paused: true},
 	} {
 		var out bytes.Buffer

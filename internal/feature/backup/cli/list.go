@@ -30,7 +30,7 @@ If a tenant is selected, only that tenant is listed.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true
 			if format := global.OutputFormat; format != "simple" && format != "table" && format != "json" {
-				return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+				return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 			}
 			ctx, stop := cli.UntilInterrupted(cmd)
 			defer stop()
@@ -76,7 +76,7 @@ func showOverview(out io.Writer, o *backupclient.Overview) error {
 			// Round the start up and the end down to whole seconds, so that both printed times can
 			// be restored.
 			if from, to := p.From.Add(time.Second-1).Truncate(time.Second), p.To.Truncate(time.Second); !from.After(to) {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", output.OneLine(name), output.Time(from.Local()), output.Time(to.Local()), output.OneLine(url))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", output.OneLine(name), output.FormatTime(from.Local()), output.FormatTime(to.Local()), output.OneLine(url))
 				shown = true
 			}
 		}

@@ -28,8 +28,9 @@ The choice includes the tenants, and lasts until another cluster writes to the b
 repeat the command with another timeline. It needs write access to the backup, but no cluster.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.SilenceUsage = true; from.Line == "" {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("name the timeline with --timeline; kvctl backup verify lists the choices"))
+			cmd.SilenceUsage = true
+			if from.Timeline == "" {
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("name the timeline with --timeline; kvctl backup verify lists the choices"))
 			}
 			ctx, stop := cli.UntilInterrupted(cmd)
 			defer stop()
@@ -38,7 +39,7 @@ repeat the command with another timeline. It needs write access to the backup, b
 				return err
 			}
 			if t != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("tenant %s is selected, but this is the host cluster's backup. "+
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("tenant %s is selected, but this is the host cluster's backup. "+
 					"Run the command with no tenant selected, or with the tenant's URL: %s", t.Name, t.Where))
 			}
 			return b.Prefer(ctx, output.LinePrinter(cmd.OutOrStdout()))

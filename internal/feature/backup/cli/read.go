@@ -23,9 +23,9 @@ import (
 
 // ReadFlags holds the flags of the commands that read a backup.
 type ReadFlags struct {
-	// Line is the backup timeline to read (--timeline). Identities are the files with the private
+	// Timeline is the backup timeline to read (--timeline). Identities are the files with the private
 	// keys that decrypt the backup (--identity).
-	Line       string
+	Timeline   string
 	Identities []string
 	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
 	// be read. See backupclient.Selection.LostState.
@@ -37,7 +37,7 @@ type ReadFlags struct {
 
 // Add registers the flags.
 func (f *ReadFlags) Add(set *pflag.FlagSet) {
-	set.StringVar(&f.Line, "timeline", "", "the timeline to read, if the target holds several")
+	set.StringVar(&f.Timeline, "timeline", "", "the timeline to read, if the target holds several")
 	set.StringArrayVar(&f.Identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
 }
 
@@ -71,15 +71,15 @@ func (f *ReadFlags) allowLostState(cmd *cobra.Command) {
 func (f *ReadFlags) open(ctx context.Context, url string, s backupclient.Selection, notes io.Writer) (*backupclient.Backup, error) {
 	where, err := backuptarget.Parse(url)
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	if s.Keys, err = seal.ReadIdentities(f.Identities, askPassphrase); err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--identity: %w", err))
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--identity: %w", err))
 	}
-	s.Line, s.LostState, s.Note = f.Line, f.lostState, output.LinePrinter(notes)
+	s.Timeline, s.LostState, s.Note = f.Timeline, f.lostState, output.LinePrinter(notes)
 	b, err := backupclient.Open(ctx, where, s)
 	if errors.Is(err, backupclient.ErrAmbiguous) {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	return b, err
 }
@@ -113,7 +113,7 @@ func (f *ReadFlags) findTenant(ctx context.Context, b *backupclient.Backup, name
 	}
 	err := b.CheckOwner(ctx, name, at)
 	if errors.Is(err, backupclient.ErrOtherOwner) && !f.IntoTenant {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("%w. To read it anyway, run the command with no tenant selected", err))
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%w. To read it anyway, run the command with no tenant selected", err))
 	}
 	if err != nil {
 		output.LinePrinter(notes)("Warning: %v.", err)
@@ -136,7 +136,7 @@ func (f *ReadFlags) Resolve(ctx context.Context, url, name string, p archive.Poi
 		wanted, err = b.Resolve(ctx, p)
 	}
 	switch {
-	case err != nil && t != nil && len(t.Lines) > 1:
+	case err != nil && t != nil && len(t.Timelines) > 1:
 		err = fmt.Errorf("%w\nTo choose a timeline of the tenant, use its URL: %s", err, b.Where)
 	case err != nil:
 		err = fmt.Errorf("%w%s", err, b.Namesakes(ctx))

@@ -45,7 +45,7 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := readRebuildFlags(r, at, to, keys); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 				ctx, stop := cli.UntilInterrupted(cmd)
@@ -104,6 +104,6 @@ func readRebuildFlags(r *backupclient.Rebuild, at, to string, keys []string) (er
 		}
 		r.Keys = new(recipients.String())
 	}
-	r.At, err = parse.Time(at, time.Now())
+	r.At, err = parse.ParseTime(at, time.Now())
 	return err
 }

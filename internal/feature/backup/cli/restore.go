@@ -63,7 +63,7 @@ func newBackupRestoreCommand(global *command.GlobalFlags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage, f.url = true, args[0]
 			if err := f.check(cmd); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			if f.intoCluster {
 				return f.toCluster(cmd, global)
@@ -117,7 +117,7 @@ func (f *restoreFlags) check(cmd *cobra.Command) (err error) {
 	case f.cluster.ShardBytes != 0 && f.cluster.ShardBytes < 1<<10:
 		return fmt.Errorf("--shard-bytes %d is too small", f.cluster.ShardBytes)
 	}
-	f.point.Time, err = parse.Time(f.at, time.Now())
+	f.point.Time, err = parse.ParseTime(f.at, time.Now())
 	return err
 }
 
@@ -127,7 +127,7 @@ func (f *restoreFlags) resolve(ctx context.Context, cmd *cobra.Command) (*backup
 		return nil, wanted, err
 	}
 	if !f.point.Time.IsZero() {
-		fmt.Fprintf(cmd.ErrOrStderr(), "At %s revision %d was current.\n", output.Time(f.point.Time), wanted.Revision)
+		fmt.Fprintf(cmd.ErrOrStderr(), "At %s revision %d was current.\n", output.FormatTime(f.point.Time), wanted.Revision)
 	}
 	wanted.Prefix = []byte(f.prefix)
 	wanted.CompactAt = f.compaction(ctx, cmd, wanted)
@@ -164,7 +164,7 @@ func (f *restoreFlags) toFile(cmd *cobra.Command) error {
 	}
 	activity.From(ctx).SetOutcome("The restore has stopped. Run the command again to start over.")
 	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: f.output})
-	if scratch.IsFull(err) {
+	if scratch.IsDiskFull(err) {
 		return fmt.Errorf("%w. Write the file to a larger disk, leave out earlier revisions with --discard-history, "+
 			"or use --into-cluster instead of -o to restore into an empty cluster", err)
 	}

@@ -64,7 +64,7 @@ storage version. The output formats (-w) are simple, table, json and fields.`,
 
 func exactlyOneFile(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 {
-		return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("snapshot %s requires exactly one argument", cmd.Name()))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("snapshot %s requires exactly one argument", cmd.Name()))
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func showStatus(cmd *cobra.Command, format string, s etcdfile.Status) error {
 		_, err = fmt.Fprintf(out, "\"Hash\" : %d\n\"Revision\" : %d\n\"Keys\" : %d\n\"Size\" : %d\n\"Version\" : %q\n",
 			s.Hash, s.Revision, s.TotalKey, s.TotalSize, s.Version)
 	default:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
 	}
 	return err
 }
@@ -125,7 +125,7 @@ highest revision is restored. If the choice is ambiguous, the command fails and 
 				cfg.BumpRevision, cfg.FollowClock = 1, true
 			}
 			if err := checkMarkCompacted(cmd, cfg.BumpRevision > 0); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			cfg.DataDir = cmp.Or(cfg.DataDir, cfg.Name+".etcd")
 			cmd.SilenceUsage = true
@@ -205,7 +205,7 @@ func restoreOnTerminal(cmd *cobra.Command, cfg backup.RestoreConfig) error {
 		return err
 	}
 	fmt.Fprintf(terminal, "Restored %s to %s at revision %d, with %s and %s.\nThe directory belongs to member %x of cluster %x.\n",
-		cfg.File, cfg.DataDir, done.Revision, output.Count(done.Shards, "shard"), output.Count(done.Leases, "lease"), done.MemberID, done.ClusterID)
+		cfg.File, cfg.DataDir, done.Revision, output.FormatCount(done.Shards, "shard"), output.FormatCount(done.Leases, "lease"), done.MemberID, done.ClusterID)
 	output.Note(terminal, noSettingsNote)
 	return nil
 }

@@ -48,7 +48,7 @@ func bestEndpoint(ctx context.Context, client *clientv3.Client, config clientv3.
 	ctx, cancel := context.WithTimeout(ctx, global.CommandTimeOut)
 	defer cancel()
 	all := make([]candidate, len(config.Endpoints))
-	causes := reach.Each(ctx, config, global.DialTimeout)
+	causes := reach.ReachEach(ctx, config, global.DialTimeout)
 	var wait sync.WaitGroup
 	for i, endpoint := range config.Endpoints {
 		all[i] = candidate{endpoint: endpoint, err: causes[i]}

@@ -56,7 +56,7 @@ func save(cmd *cobra.Command, global *command.GlobalFlags) {
 		cmd.SilenceUsage = true
 		s.target, err = newSaveTarget(args[0], keep, f.Changed("keep"))
 		if err != nil {
-			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		client, err := connectToBest(cmd, global)
 		if err != nil {
@@ -97,7 +97,7 @@ func (s *saver) run(ctx context.Context) error {
 			"The files were kept, and no older snapshot was removed. To accept this result, add --allow-partial", strings.Join(s.problems, "\n  ")))
 	}
 	if failure != nil {
-		return exitcode.Wrap(cobrautl.ExitError, failure)
+		return exitcode.WithExitCode(cobrautl.ExitError, failure)
 	}
 	for _, problem := range s.problems {
 		output.Warnf(s.cmd, "%s", problem)
@@ -123,7 +123,7 @@ func (s *saver) saveTenants(ctx context.Context) error {
 	}
 	if len(tenants) > 0 && !s.target.directory {
 		return fmt.Errorf("%s holds only the host cluster, which also has %s. Save to a directory to include the tenants, or add --tenants=false",
-			s.target.path, output.Count(len(tenants), "tenant"))
+			s.target.path, output.FormatCount(len(tenants), "tenant"))
 	}
 	for _, t := range tenants {
 		name := t.Tenant.Name
@@ -203,11 +203,11 @@ func (o *origin) identify(ctx context.Context, conn tenantclient.Conn, timeout t
 
 // explainSave converts a gRPC status or a full disk to a readable error.
 func explainSave(err error) error {
-	if scratch.IsFull(err) {
+	if scratch.IsDiskFull(err) {
 		return fmt.Errorf("%w. Save to a larger disk, or use the continuous backup, which is compressed: kvctl backup start", err)
 	}
 	if s, ok := status.FromError(err); ok {
-		return exitcode.Wrap(cobrautl.ExitError, errors.New(s.Message()))
+		return exitcode.WithExitCode(cobrautl.ExitError, errors.New(s.Message()))
 	}
 	return err
 }
@@ -266,7 +266,7 @@ func download(
 		// While the member sends single bytes as keep-alives, the remaining size is an estimate.
 		if !checked && len(m.Blob) > 1 {
 			checked = true
-			if err := scratch.Dir(filepath.Dir(w.Name())).Allow(int64(m.RemainingBytes)); err != nil {
+			if err := scratch.ScratchDir(filepath.Dir(w.Name())).Allow(int64(m.RemainingBytes)); err != nil {
 				return "", nil, err
 			}
 		}
@@ -368,8 +368,8 @@ func describeGaps(gaps *kvdpb.SnapshotGaps) string {
 // showBound formats an encoded key that bounds a shard. open names a missing bound.
 func showBound(encoded []byte, open string) string {
 	if key, user := keyspace.UserKey(encoded); user {
-		return output.Bound(key, false, open)
+		return output.FormatBound(key, false, open)
 	}
 	name, internal := keyspace.InternalName(encoded)
-	return output.Bound(name, internal, open)
+	return output.FormatBound(name, internal, open)
 }

@@ -42,15 +42,15 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 		RunE: func(cmd *cobra.Command, args []string) error {
 			where, err := backuptarget.Parse(args[0])
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			days, err := parseDays(keep)
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			to, err := readRecipients(keys)
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--encrypt-to: %w", err))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--encrypt-to: %w", err))
 			}
 			req := &kvdpb.BackupChangeRequest{Target: where.String()}
 			if cmd.Flags().Changed("encrypt-to") {

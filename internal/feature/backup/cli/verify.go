@@ -59,9 +59,9 @@ func showVerified(w io.Writer, v *archive.Verified) error {
 		fmt.Fprintf(w, "Gap: the changes of revisions %d to %d cannot be restored.\n", gap.From, gap.To)
 	}
 	_, err := fmt.Fprintf(w, "Every revision from %d to %d can be restored. Read %s with %s.\nRevision %d has %s.\n",
-		v.From, v.To, output.Count(v.Files, "file"), output.Count(v.Changes, "change"), v.To, output.Count(v.Keys, "key"))
+		v.From, v.To, output.FormatCount(v.Files, "file"), output.FormatCount(v.Changes, "change"), v.To, output.FormatCount(v.Keys, "key"))
 	if err == nil && v.Hashes > 0 {
-		_, err = fmt.Fprintf(w, "The replayed state matches the cluster's hashes and later snapshots at %s.\n", output.Count(v.Hashes, "revision"))
+		_, err = fmt.Fprintf(w, "The replayed state matches the cluster's hashes and later snapshots at %s.\n", output.FormatCount(v.Hashes, "revision"))
 	}
 	return err
 }

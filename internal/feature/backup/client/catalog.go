@@ -36,8 +36,8 @@ type Backup struct {
 	Where target.Target
 	// dir is the directory of a tenant's files within the host cluster's backup, or empty.
 	dir string
-	// Lines are the cluster's timelines, newest first.
-	Lines []*archive.Catalog
+	// Timelines are the cluster's timelines, newest first.
+	Timelines []*archive.Catalog
 	// chosen is set if the operator has chosen one timeline.
 	chosen bool
 	// tree holds all timelines with the backup's ID, including those that are not selected. If
@@ -56,11 +56,11 @@ type Backup struct {
 // Selection chooses which backup to read if a target holds several, and sets the options for
 // reading it.
 type Selection struct {
-	// Line selects one timeline by name. If Line is empty, Cluster selects all timelines with the
+	// Timeline selects one timeline by name. If Timeline is empty, Cluster selects all timelines with the
 	// given backup ID. If neither is set, the target must hold only one cluster's backup, unless
 	// the field Own selects one.
-	Line    string
-	Cluster uint64
+	Timeline string
+	Cluster  uint64
 	// Own is the ID of the backup that the running cluster is writing. If PreferOwn is set, that
 	// backup is preferred to the others at the target. Otherwise it is chosen only if the target
 	// holds no other backup.
@@ -100,7 +100,7 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 			return nil, err
 		}
 		dir := path.Join(path.Base(path.Dir(where.Prefix)), path.Base(where.Prefix))
-		b.Store = view{shared.Extend(ctx, dir, b.Lines, files, ""), ""}
+		b.Store = view{shared.Extend(ctx, dir, b.Timelines, files, ""), ""}
 	}
 	return b, nil
 }
@@ -108,21 +108,22 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 func (s Selection) open(ctx context.Context, files store.Store, where target.Target) (*Backup, error) {
 	b := &Backup{Place: archive.Place{Store: view{files, ""}, Keys: s.Keys, LostState: s.LostState}, Where: where}
 	lines, err := s.list(ctx, files)
-	if err != nil && s.Line != "" {
+	if err != nil && s.Timeline != "" {
 		b.unlisted = err // an unreadable timeline must not block the restore of another
-		lines, err = archive.LinesNamed(ctx, files, s.Line)
+		lines, err = archive.TimelinesNamed(ctx, files, s.Timeline)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(lines) > 0 && lines[0].Line.Cluster != lines[len(lines)-1].Line.Cluster {
-		return nil, fmt.Errorf("%w in %s. Choose one:%s", ErrAmbiguous, where, archive.DescribeLines(lines))
+	if len(lines) > 0 && lines[0].Timeline.Cluster != lines[len(lines)-1].Timeline.Cluster {
+		return nil, fmt.Errorf("%w in %s. Choose one:%s", ErrAmbiguous, where, archive.DescribeTimelines(lines))
 	}
-	switch b.selectLines(lines, s.Line); {
-	case len(b.Lines) > 0:
+	b.selectTimelines(lines, s.Timeline)
+	switch {
+	case len(b.Timelines) > 0:
 		return b, nil
 	case b.chosen:
-		return nil, fmt.Errorf("there is no timeline %q in %s", s.Line, where)
+		return nil, fmt.Errorf("there is no timeline %q in %s", s.Timeline, where)
 	}
 	return nil, fmt.Errorf("there is no backup in %s", where)
 }
@@ -167,21 +168,21 @@ func openStore(ctx context.Context, where target.Target, note Printer) (store.St
 
 func (s Selection) list(ctx context.Context, files store.Store) ([]*archive.Catalog, error) {
 	switch {
-	case s.Line != "":
-		return archive.LinesOf(ctx, files, IDOf(s.Line))
+	case s.Timeline != "":
+		return archive.TimelinesOf(ctx, files, IDOf(s.Timeline))
 	case s.Cluster != 0:
-		return archive.LinesOf(ctx, files, s.Cluster)
+		return archive.TimelinesOf(ctx, files, s.Cluster)
 	}
-	lines, err := archive.Lines(ctx, files)
+	lines, err := archive.Timelines(ctx, files)
 	if errors.Is(err, os.ErrPermission) {
 		err = fmt.Errorf("%w. Fix its permissions, or choose another timeline with --timeline", err)
 	}
 	hasData := map[uint64]bool{}
 	for _, c := range newestFirst(lines) {
-		hasData[c.Line.Cluster] = true
+		hasData[c.Timeline.Cluster] = true
 	}
-	lines = slices.DeleteFunc(lines, func(c *archive.Catalog) bool { return !hasData[c.Line.Cluster] })
-	unwanted := func(c *archive.Catalog) bool { return (c.Line.Cluster == s.Own) != s.PreferOwn }
+	lines = slices.DeleteFunc(lines, func(c *archive.Catalog) bool { return !hasData[c.Timeline.Cluster] })
+	unwanted := func(c *archive.Catalog) bool { return (c.Timeline.Cluster == s.Own) != s.PreferOwn }
 	if wanted := slices.DeleteFunc(slices.Clone(lines), unwanted); len(wanted) > 0 {
 		return wanted, err
 	}
@@ -196,18 +197,18 @@ func IDOf(line string) uint64 {
 }
 
 // ID returns the backup id.
-func (b *Backup) ID() uint64 { return b.Lines[0].Line.Cluster }
+func (b *Backup) ID() uint64 { return b.Timelines[0].Timeline.Cluster }
 
 // Windows returns the restorable periods of all timelines, oldest first.
 func (b *Backup) Windows() (all []archive.Window) {
-	for _, c := range slices.Backward(b.Lines) {
+	for _, c := range slices.Backward(b.Timelines) {
 		all = append(all, c.Windows()...)
 	}
 	return all
 }
 
 // End returns the last time that the newest timeline covers.
-func (b *Backup) End() time.Time { return b.Lines[0].Latest() }
+func (b *Backup) End() time.Time { return b.Timelines[0].Latest() }
 
 // Resolve finds the timeline and the revision for the restore point p. While the operator has yet
 // to choose a timeline, it accepts only a time or revision that cannot be a copy's.
@@ -226,9 +227,9 @@ func (b *Backup) Resolve(ctx context.Context, p archive.Point) (archive.Wanted, 
 // bridgeRestarts returns the timelines and the point to search for p. Where one timeline resumes
 // another, their common revision is not ambiguous, and it was current in the time between them.
 func (b *Backup) bridgeRestarts(p archive.Point) ([]*archive.Catalog, archive.Point) {
-	lines := slices.Clone(b.Lines)
-	for i, c := range b.Lines[:len(b.Lines)-1] {
-		switch parent := b.Lines[i+1]; {
+	lines := slices.Clone(b.Timelines)
+	for i, c := range b.Timelines[:len(b.Timelines)-1] {
+		switch parent := b.Timelines[i+1]; {
 		case len(b.conflict) > 0 && !b.branched || b.tree.Resumed(c) != parent:
 		case p.Time.After(parent.Latest()) && p.Time.Before(c.Bases[0].Time):
 			return []*archive.Catalog{parent}, archive.Point{}
@@ -246,7 +247,7 @@ func (b *Backup) configAt(ctx context.Context, at time.Time) (found *kvdpb.Archi
 	if at.IsZero() {
 		at = time.Unix(1<<40, 0)
 	}
-	for _, c := range b.Lines {
+	for _, c := range b.Timelines {
 		config, err := archive.ReadConfig(ctx, archive.Wanted{From: b.Place, Catalog: c, At: at})
 		switch {
 		case errors.Is(err, archive.ErrNoConfig):

@@ -169,7 +169,7 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 		if err == nil && !p.existing.Tenant.Restored && !s.unused && ahead >= 0 {
 			// After an error, the tenant is compared like any other.
 			now, _ := kvdpb.NewStandbyAdminClient(conn).Status(ctx, &kvdpb.StandbyStatusRequest{})
-			if done := now.GetRestored(); done.GetRevision() == p.wanted.Revision && done.GetRestore().GetTimeline() == p.wanted.Catalog.Line.String() {
+			if done := now.GetRestored(); done.GetRevision() == p.wanted.Revision && done.GetRestore().GetTimeline() == p.wanted.Catalog.Timeline.String() {
 				s.imported, s.restoredAt = true, done.Revision+done.Bump
 			}
 		}
@@ -208,7 +208,7 @@ func (r *Rebuild) lastKnownState(ctx context.Context, p *tenantPlan) (tenantStat
 	s := tenantState{revision: p.existing.Revision}
 	namesakes, err := r.from.Tenants(ctx, p.record.Name)
 	for _, t := range namesakes {
-		for _, c := range t.Lines {
+		for _, c := range t.Timelines {
 			s.revision = max(s.revision, c.Last())
 		}
 		if t.ClusterID == p.existing.Tenant.ClusterId {

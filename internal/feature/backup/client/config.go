@@ -132,7 +132,8 @@ func KeepingConfig(ctx context.Context, f tenantclient.Fleet, name string, note 
 	}
 	err := applyConfig(ctx, f, name, missingConfig(nil, config))
 	backup := backupOf(config)
-	if backup.SkipCheck = true; backup.Target != "" || config.Settings[keysSetting] != "" || backup.KeepDays != nil {
+	backup.SkipCheck = true
+	if backup.Target != "" || config.Settings[keysSetting] != "" || backup.KeepDays != nil {
 		err = errors.Join(err, changeBackup(ctx, f, name, backup, note))
 	}
 	if err != nil {

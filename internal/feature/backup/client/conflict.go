@@ -29,13 +29,13 @@ func newestFirst(lines []*archive.Catalog) []*archive.Catalog {
 	return lines
 }
 
-// selectLines makes b read the named one of a cluster's timelines, or the default ones if name is
+// selectTimelines makes b read the named one of a cluster's timelines, or the default ones if name is
 // empty.
-func (b *Backup) selectLines(all []*archive.Catalog, name string) {
+func (b *Backup) selectTimelines(all []*archive.Catalog, name string) {
 	if b.tree, b.chosen = timelines.New(all), name != ""; b.chosen {
-		b.Lines = slices.DeleteFunc(newestFirst(all), func(c *archive.Catalog) bool { return c.Line.String() != name })
+		b.Timelines = slices.DeleteFunc(newestFirst(all), func(c *archive.Catalog) bool { return c.Timeline.String() != name })
 	} else {
-		b.Lines, b.conflict = newestFirst(b.tree.Default()), b.tree.Conflict()
+		b.Timelines, b.conflict = newestFirst(b.tree.Default()), b.tree.Conflict()
 		if len(b.conflict) == 0 {
 			b.conflict = b.tree.Unconfirmed()
 			b.branched = len(b.conflict) > 0
@@ -46,28 +46,30 @@ func (b *Backup) selectLines(all []*archive.Catalog, name string) {
 // followHost selects the tenant's timelines that belong to the host cluster's selected ones.
 func (t *Tenant) followHost(all []*archive.Catalog) {
 	host := t.host
-	t.selectLines(all, "")
-	if t.inheritTwins(host.tree); t.twinned || !host.chosen && host.tree.Preferred() == nil {
+	t.selectTimelines(all, "")
+	t.inheritTwins(host.tree)
+	if t.twinned || !host.chosen && host.tree.Preferred() == nil {
 		return
 	}
-	history := append(host.tree.Lineage(host.Lines[0]), host.Lines...)
+	history := append(host.tree.Lineage(host.Timelines[0]), host.Timelines...)
 	kept := slices.DeleteFunc(slices.Clone(all), host.tree.ForeignHost(history))
-	current := slices.DeleteFunc(slices.Clone(kept), host.tree.ForeignHost(host.Lines[:1]))
+	current := slices.DeleteFunc(slices.Clone(kept), host.tree.ForeignHost(host.Timelines[:1]))
 	// A copy that kept its incarnation ID leaves an overlap. The tenant's preference decides.
 	if len(t.tree.Overlapping(current)) == 0 {
-		t.Lines, t.conflict = newestFirst(kept), nil
+		t.Timelines, t.conflict = newestFirst(kept), nil
 	}
 }
 
 // inheritConflict applies a conflict in the host cluster's backup to the tenant's backup b. An idle
 // tenant's own files show the conflict up to a minute later.
 func (b *Backup) inheritConflict(ctx context.Context, host store.Store) {
-	lines, err := archive.LinesOf(ctx, host, b.ID())
+	lines, err := archive.TimelinesOf(ctx, host, b.ID())
 	if err != nil {
 		return
 	}
 	tree := timelines.New(lines)
-	if b.inheritTwins(tree); len(tree.Conflict()) > 0 {
+	b.inheritTwins(tree)
+	if len(tree.Conflict()) > 0 {
 		b.requireChoice()
 	}
 }
@@ -83,7 +85,7 @@ func (b *Backup) inheritTwins(host *timelines.Tree) {
 
 // requireChoice puts all timelines in conflict, unless the operator has chosen one.
 func (b *Backup) requireChoice() {
-	if len(b.Lines) > 1 && (len(b.conflict) == 0 || b.branched) && b.tree.Preferred() == nil {
+	if len(b.Timelines) > 1 && (len(b.conflict) == 0 || b.branched) && b.tree.Preferred() == nil {
 		b.conflict, b.branched = b.tree.All(), false
 	}
 }
@@ -91,7 +93,7 @@ func (b *Backup) requireChoice() {
 // mayBeOfTwin reports whether a twin of the host cluster's selected timeline may have written the
 // end of the tenant's backup. Only the host cluster's records then show whose tenant it is.
 func (t *Tenant) mayBeOfTwin() bool {
-	return t.End().Add(-idleGrace).UnixMilli() <= timelines.EndMs(t.host.tree.Twins(t.host.Lines[0]))
+	return t.End().Add(-idleGrace).UnixMilli() <= timelines.EndMs(t.host.tree.Twins(t.host.Timelines[0]))
 }
 
 // unambiguous returns ErrConflict or ErrBranched, with the choices, if the operator has to choose a
@@ -101,8 +103,8 @@ func (b *Backup) unambiguous() error {
 		return nil
 	}
 	var choices strings.Builder
-	for _, c := range slices.Backward(b.Lines) {
-		choices.WriteString(archive.DescribeLines([]*archive.Catalog{c}))
+	for _, c := range slices.Backward(b.Timelines) {
+		choices.WriteString(archive.DescribeTimelines([]*archive.Catalog{c}))
 		w := timelines.WriterOf(c)
 		if w.Incarnation != 0 {
 			fmt.Fprintf(&choices, ", incarnation %016x", w.Incarnation)
@@ -126,7 +128,7 @@ func (b *Backup) unambiguous() error {
 
 // undisputed reports whether all conflicting timelines descend from c, so that c is not a copy's.
 func (b *Backup) undisputed(c *archive.Catalog) bool {
-	return c == b.Lines[len(b.Lines)-1] ||
+	return c == b.Timelines[len(b.Timelines)-1] ||
 		!slices.ContainsFunc(b.conflict, func(other *archive.Catalog) bool { return !slices.Contains(b.tree.Lineage(other), c) })
 }
 
@@ -134,11 +136,11 @@ func (b *Backup) undisputed(c *archive.Catalog) bool {
 // cluster had left c. That applies if the operator has chosen a branch of c, or if a copy may have
 // taken over c.
 func (b *Backup) checkBranches(c *archive.Catalog, p archive.Point) error {
-	for _, newer := range b.Lines[:slices.Index(b.Lines, c)] {
+	for _, newer := range b.Timelines[:slices.Index(b.Timelines, c)] {
 		left := len(b.conflict) == 0 || timelines.SameIncarnation(c, newer)
 		if left && b.tree.Concurrent(c, newer) && b.tree.AfterBranch(c, newer, p) {
 			return fmt.Errorf("%w, and only %s has that point, so it may hold a copy's data. "+
-				"Choose another point, or name the timeline:%s", ErrConflict, c.Line, archive.DescribeLines(b.Lines))
+				"Choose another point, or name the timeline:%s", ErrConflict, c.Timeline, archive.DescribeTimelines(b.Timelines))
 		}
 	}
 	return nil
@@ -147,7 +149,7 @@ func (b *Backup) checkBranches(c *archive.Catalog, p archive.Point) error {
 // checkInherited rejects newest, the last configuration in lines, if a copy of the cluster may have
 // changed the backup's target or keys in it after the chosen timeline.
 func (b *Backup) checkInherited(ctx context.Context, lines []*archive.Catalog, newest *kvdpb.ArchiveConfig) error {
-	if !b.chosen || lines[0] == b.Lines[0] || !slices.Contains(b.tree.Unconfirmed(), lines[0]) {
+	if !b.chosen || lines[0] == b.Timelines[0] || !slices.Contains(b.tree.Unconfirmed(), lines[0]) {
 		return nil
 	}
 	own, err := b.configAt(ctx, time.Time{})
@@ -156,7 +158,7 @@ func (b *Backup) checkInherited(ctx context.Context, lines []*archive.Catalog, n
 	}
 	target := newest.Settings[targetSetting]
 	if newest.Settings[keysSetting] != own.Settings[keysSetting] || target != "" && target != own.Settings[targetSetting] {
-		return fmt.Errorf("%w, and timeline %s has another target or other keys; see `kvctl backup prefer --help`", ErrBranched, lines[0].Line)
+		return fmt.Errorf("%w, and timeline %s has another target or other keys; see `kvctl backup prefer --help`", ErrBranched, lines[0].Timeline)
 	}
 	return nil
 }
@@ -166,14 +168,14 @@ func (b *Backup) checkInherited(ctx context.Context, lines []*archive.Catalog, n
 func (b *Backup) withSuccessors() ([]*archive.Catalog, error) {
 	lines := b.tree.Default()
 	if len(b.tree.Overlapping(b.tree.All())) > 0 {
-		later := b.tree.Succession(b.Lines[0])
-		if slices.Contains(lines, b.Lines[0]) {
+		later := b.tree.Succession(b.Timelines[0])
+		if slices.Contains(lines, b.Timelines[0]) {
 			later = slices.DeleteFunc(later, func(c *archive.Catalog) bool { return !slices.Contains(lines, c) })
 		}
 		if found := b.tree.Overlapping(later); len(found) > 0 {
 			return nil, fmt.Errorf("%w after the chosen one (%s)", ErrConflict, timelines.Names(found))
 		}
-		lines = append(b.tree.Lineage(b.Lines[0]), later[1:]...)
+		lines = append(b.tree.Lineage(b.Timelines[0]), later[1:]...)
 	}
 	return newestFirst(lines), b.unlisted
 }
@@ -186,14 +188,14 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 	}
 	host, _, isTenant := b.AsTenant()
 	overlap := len(b.tree.Overlapping(b.tree.All())) > 0
-	succession := slices.DeleteFunc(b.tree.Succession(b.Lines[0]), timelines.Empty)
+	succession := slices.DeleteFunc(b.tree.Succession(b.Timelines[0]), timelines.Empty)
 	switch {
 	case b.twinned: // an idle tenant's timelines need not overlap
 	case isTenant && !overlap && b.tree.Preferred() == nil && len(b.tree.Unconfirmed()) == 0:
 		return fmt.Errorf("nothing was changed: the tenant's own timelines need no choice. Choose the host cluster's timeline in %s", host)
 	case len(succession) > 1 && !timelines.Branches(succession[0], succession[1]):
 		return fmt.Errorf("nothing was changed: timeline %s has ended, and the same cluster has continued it in %s. Name the cluster's last timeline",
-			b.Lines[0].Line, timelines.Names(succession[1:]))
+			b.Timelines[0].Timeline, timelines.Names(succession[1:]))
 	case len(b.tree.All()) == 1:
 		say("There is only one timeline in %s, so nothing was changed.", b.Where)
 		return nil
@@ -202,12 +204,12 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 	if err != nil {
 		return err
 	}
-	markers, undecided := []string{b.tree.Preference(b.Lines[0])}, []error(nil)
+	markers, undecided := []string{b.tree.Preference(b.Timelines[0])}, []error(nil)
 	for _, t := range tenants {
 		if err := t.unambiguous(); err != nil {
 			undecided = append(undecided, fmt.Errorf("tenant %s needs a choice of its own: %w", t.Name, err))
 		} else if len(t.tree.All()) > 1 {
-			markers = append(markers, t.dir+t.tree.Preference(t.Lines[0]))
+			markers = append(markers, t.dir+t.tree.Preference(t.Timelines[0]))
 		}
 	}
 	for _, name := range slices.Backward(markers) { // the host cluster's warning ends last
@@ -215,6 +217,6 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 			return fmt.Errorf("cannot record the choice: %w. Run this command again with write access to the backup", err)
 		}
 	}
-	say("Restores now use timeline %s, unless another cluster writes to the backup again. The other timelines are kept.", b.Lines[0].Line)
+	say("Restores now use timeline %s, unless another cluster writes to the backup again. The other timelines are kept.", b.Timelines[0].Timeline)
 	return errors.Join(undecided...)
 }

@@ -29,7 +29,7 @@ func (f *files) branch(number, parent, from, to int, owner string) {
 		Settings: map[string]string{tenantsSetting: "on", targetSetting: "file:///backup", keysSetting: owner},
 	})
 	f.add(shopDir, from, to, []string{owner}, &kvdpb.ArchiveConfig{AtMs: at(from).UnixMilli()})
-	prefix := archive.Line{Cluster: line.Cluster, Number: number}.Prefix()
+	prefix := archive.Timeline{Cluster: line.Cluster, Number: number}.Prefix()
 	w := timelines.Writer{Incarnation: uint64(10 + number), Parent: parent + 1, AfterMs: at(from).UnixMilli(), StartedMs: at(from).UnixMilli()}
 	if f.unforced {
 		w.Incarnation = 10
@@ -71,7 +71,7 @@ func TestReadersAskWhichConcurrentTimelineIsMeant(t *testing.T) {
 	require.ErrorIs(t, newWorld(t).rebuild(f, Rebuild{}), ErrConflict)
 
 	for i, owner := range []string{"staging", "production"} { // the first choice is a mistake
-		f.chosen = b.Lines[i].Line.String()
+		f.chosen = b.Timelines[i].Timeline.String()
 		rebuilds(owner)
 		require.NoError(t, f.backup().Prefer(ctx, t.Logf))
 		f.chosen = ""
@@ -146,17 +146,17 @@ func TestIdleTenantInheritsItsHostsConflict(t *testing.T) {
 	require.ErrorIs(t, b.unambiguous(), ErrConflict)
 
 	// The preference holds both before and after the tenant's next file.
-	tenant.put(b.tree.Preference(b.Lines[1]), nil)
+	tenant.put(b.tree.Preference(b.Timelines[1]), nil)
 	for range 2 {
 		b = tenant.backup()
 		require.NoError(t, b.unambiguous())
-		require.Equal(t, line, b.Lines[0].Line)
+		require.Equal(t, line, b.Timelines[0].Timeline)
 		tenant.put(line.Prefix()+archive.Log{From: 3, To: 2, Time: at(100)}.Name(), nil)
 	}
 }
 
 func (f *files) prefer(number int) error {
-	f.chosen = archive.Line{Cluster: line.Cluster, Number: number}.String()
+	f.chosen = archive.Timeline{Cluster: line.Cluster, Number: number}.String()
 	defer func() { f.chosen = "" }()
 	return f.backup().Prefer(f.t.Context(), f.t.Logf)
 }
@@ -167,7 +167,8 @@ func TestTimelineThatTheClusterLeftIsNotRestoredSilently(t *testing.T) {
 		f.branch(0, -1, 0, 200, "other")
 		f.put(line.Prefix()+timelines.Writer{Incarnation: 10, StartedMs: at(45).UnixMilli()}.Name(), nil)
 		f.put(line.Prefix()+archive.Log{From: 3, To: 9, Time: at(210)}.Name(), nil)
-		if f.branch(1, 0, 50, 100, "production"); !unforced {
+		f.branch(1, 0, 50, 100, "production")
+		if !unforced {
 			require.NoError(t, f.prefer(1))
 		}
 		for p, want := range map[archive.Point]error{{Time: at(20)}: nil, {Time: at(150)}: ErrConflict, {Revision: 9}: ErrConflict} {
@@ -212,12 +213,12 @@ func TestIdleTenantOfTwinsNeedsItsOwnChoice(t *testing.T) {
 	b := own.backup()
 	b.inheritConflict(ctx, f)
 	require.NoError(t, b.Prefer(ctx, t.Logf))
-	f.put(shopDir+line.Prefix()+own.backup().Lines[0].Markers[0], nil)
+	f.put(shopDir+line.Prefix()+own.backup().Timelines[0].Markers[0], nil)
 	shop, err = f.backup().Named(ctx, "shop", time.Time{})
 	require.NoError(t, err)
 	wanted, _, err := shop.Resolve(ctx, archive.Point{})
 	require.NoError(t, err)
-	require.Equal(t, line, wanted.Catalog.Line)
+	require.Equal(t, line, wanted.Catalog.Timeline)
 }
 
 func TestCopyThatStartedAfterTheOriginalEnded(t *testing.T) {
@@ -258,7 +259,7 @@ func TestSameIncarnationBranchesOnlyIfItLacksStoredRevisions(t *testing.T) {
 		f.put(line.Prefix()+timelines.Writer{Incarnation: 10}.Name(), nil)
 		f.number = 1
 		f.add("", 150, 200, []string{"next"})
-		f.put(archive.Line{Cluster: line.Cluster, Number: 1}.Prefix()+timelines.Writer{Incarnation: 10, Parent: 1, Inherited: inherited}.Name(), nil)
+		f.put(archive.Timeline{Cluster: line.Cluster, Number: 1}.Prefix()+timelines.Writer{Incarnation: 10, Parent: 1, Inherited: inherited}.Name(), nil)
 		_, err := f.backup().Resolve(t.Context(), archive.Point{})
 		require.ErrorIs(t, err, want)
 	}
@@ -273,18 +274,18 @@ func TestDiscardedCopyWithoutMarkersIsNoAncestor(t *testing.T) {
 	require.NoError(t, f.prefer(2))
 	wanted, err := f.backup().Resolve(t.Context(), archive.Point{Time: at(50)})
 	require.NoError(t, err)
-	require.Equal(t, line, wanted.Catalog.Line)
+	require.Equal(t, line, wanted.Catalog.Timeline)
 }
 
 func TestRestartWithForceNewClusterLeavesNoGap(t *testing.T) {
 	for inherited, restorable := range map[int64]bool{2: true, 1: false} { // 1: an older disk image
-		f, next := &files{t: t}, archive.Line{Cluster: line.Cluster, Number: 1}.Prefix()
+		f, next := &files{t: t}, archive.Timeline{Cluster: line.Cluster, Number: 1}.Prefix()
 		f.branch(0, -1, 0, 100, "production")
 		f.put(next+archive.Base{Revision: 2, Time: at(150)}.Name(), nil)
 		f.put(next+timelines.Writer{Incarnation: 11, Parent: 1, Inherited: inherited}.Name(), nil)
 		for _, p := range []archive.Point{{Time: at(120)}, {Revision: 2}} {
 			wanted, err := f.backup().Resolve(t.Context(), p)
-			require.Equal(t, restorable, err == nil && wanted.Revision == 2 && wanted.Catalog.Line == line, "%v: %v", p, err)
+			require.Equal(t, restorable, err == nil && wanted.Revision == 2 && wanted.Catalog.Timeline == line, "%v: %v", p, err)
 		}
 	}
 }

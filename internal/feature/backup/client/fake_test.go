@@ -108,7 +108,8 @@ func interrupt(t *testing.T, setUp func() *world, procedure func(*world) error, 
 			reached := w.calls >= n
 			require.Equal(t, reached, err != nil, "call %d: %v", n, err)
 			w.failAt = 0
-			if then(w); !reached {
+			then(w)
+			if !reached {
 				require.Greater(t, n, 3)
 				break
 			}
@@ -150,7 +151,8 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		}
 		return resp, nil
 	case *kvdpb.ChangeSettingRequest:
-		if own.settings[req.Name] = req.Value; req.Reset_ {
+		own.settings[req.Name] = req.Value
+		if req.Reset_ {
 			delete(own.settings, req.Name)
 		}
 	case *kvdpb.LimitsRequest:
@@ -163,7 +165,7 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		own.limits[req.Name] = &kvdpb.Limit{Name: req.Name, Writes: req.GetWrites()}
 	case *kvdpb.StatusRequest:
 		r := &kvdpb.ArchiverReport{Target: own.settings[targetSetting], Writing: true, Revision: own.revision, BaseRevision: 1}
-		r.Line, r.StoredMs = archive.Line{Cluster: 9}.String(), 1
+		r.Line, r.StoredMs = archive.Timeline{Cluster: 9}.String(), 1
 		members := []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}
 		return &kvdpb.StatusResponse{Members: members}, nil
 	case *kvdpb.BackupChangeRequest:
@@ -192,7 +194,8 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 }
 
 func (c fakeConn) changeBackup(own *fakeCluster, req *kvdpb.BackupChangeRequest) error {
-	if own.settings[targetSetting] = req.Target; req.EncryptTo != nil {
+	own.settings[targetSetting] = req.Target
+	if req.EncryptTo != nil {
 		own.settings[keysSetting] = *req.EncryptTo
 	}
 	if req.KeepDays != nil {
@@ -327,7 +330,7 @@ func (f *files) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return f.Memory.Get(ctx, name)
 }
 
-var line = archive.Line{Cluster: 7}
+var line = archive.Timeline{Cluster: 7}
 
 func (f *files) put(name string, content []byte) {
 	require.NoError(f.t, f.Put(f.t.Context(), name, bytes.NewReader(content), int64(len(content))))
@@ -337,7 +340,7 @@ func (f *files) put(name string, content []byte) {
 // "k" is set to each of the values in turn. dir is the tenant's directory, or empty for the host
 // cluster.
 func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb.ArchiveConfig) {
-	t, prefix := f.t, dir+archive.Line{Cluster: line.Cluster, Number: f.number}.Prefix()
+	t, prefix := f.t, dir+archive.Timeline{Cluster: line.Cluster, Number: f.number}.Prefix()
 	base, err := etcdfile.Create(filepath.Join(t.TempDir(), "base"))
 	require.NoError(t, err)
 	defer base.Close()
@@ -353,7 +356,7 @@ func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb
 		change := &kvdpb.ArchiveChange{Revision: int64(i) + 2, Key: []byte("k"), Value: []byte(value), CreateRevision: 2, Version: int64(i) + 1}
 		require.NoError(t, w.Change(change))
 	}
-	require.NoError(t, w.Moment(&kvdpb.ArchiveMoment{Revision: last, AtMs: at(from + 1).UnixMilli()}))
+	require.NoError(t, w.PointInTime(&kvdpb.ArchiveMoment{Revision: last, AtMs: at(from + 1).UnixMilli()}))
 	for _, config := range configs {
 		require.NoError(t, w.Config(config))
 	}
@@ -363,5 +366,5 @@ func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb
 }
 
 func (f *files) open(uint64) (*Backup, error) {
-	return Selection{Line: f.chosen, LostState: f.lostState}.open(f.t.Context(), f, target.Target{Directory: "/backup"})
+	return Selection{Timeline: f.chosen, LostState: f.lostState}.open(f.t.Context(), f, target.Target{Directory: "/backup"})
 }

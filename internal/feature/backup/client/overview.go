@@ -138,7 +138,7 @@ func without(periods, holes []Period) []Period {
 // censuses reads the backup's log files, and returns one entry for each change to the set of
 // tenants, oldest first. It continues after unreadable files, and returns the first error too.
 func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
-	for _, c := range b.Lines {
+	for _, c := range b.Timelines {
 		covered := map[archive.Log]bool{}
 		for _, l := range c.Covered() {
 			covered[l] = true
@@ -147,7 +147,7 @@ func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
 			if covered[l] || ctx.Err() != nil {
 				continue
 			}
-			configs, err := b.readConfigs(ctx, c.Line, l)
+			configs, err := b.readConfigs(ctx, c.Timeline, l)
 			failure = cmp.Or(failure, err)
 			for _, config := range configs {
 				next := census{at: time.UnixMilli(config.AtMs)}
@@ -163,7 +163,7 @@ func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
 }
 
 // readConfigs returns the configurations in a log file.
-func (b *Backup) readConfigs(ctx context.Context, line archive.Line, l archive.Log) (all []*kvdpb.ArchiveConfig, _ error) {
+func (b *Backup) readConfigs(ctx context.Context, line archive.Timeline, l archive.Log) (all []*kvdpb.ArchiveConfig, _ error) {
 	name := line.Prefix() + l.Name()
 	content, err := b.Get(ctx, name)
 	if l.Empty() && errors.Is(err, store.ErrMissing) {
@@ -212,8 +212,8 @@ func (all markers) add(f store.File) error {
 // Backup.Tenants collects the marked files of the tenants.
 func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
 	marked := markers{}
-	for _, c := range b.Lines {
-		if err := b.List(ctx, c.Line.Prefix()+damage.Dir, marked.add); err != nil {
+	for _, c := range b.Timelines {
+		if err := b.List(ctx, c.Timeline.Prefix()+damage.Dir, marked.add); err != nil {
 			return marked, fmt.Errorf("list the files that are known to be corrupt: %w", err)
 		}
 	}
@@ -224,11 +224,11 @@ func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
 // corrupt, and lists those files.
 func (b *Backup) part(marked markers) Part {
 	part := Part{URL: b.Where.String(), Periods: []Period{}}
-	for _, c := range slices.Backward(b.Lines) {
+	for _, c := range slices.Backward(b.Timelines) {
 		corrupt := map[string]bool{}
 		check := func(name string, size int64) {
-			if damage.Truncated(name, size) || marked[markedFile{b.dir + c.Line.Prefix() + name, size}] {
-				corrupt[name], part.Corrupt = true, append(part.Corrupt, c.Line.Prefix()+name)
+			if damage.Truncated(name, size) || marked[markedFile{b.dir + c.Timeline.Prefix() + name, size}] {
+				corrupt[name], part.Corrupt = true, append(part.Corrupt, c.Timeline.Prefix()+name)
 			}
 		}
 		for _, base := range c.Bases {

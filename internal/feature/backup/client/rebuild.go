@@ -147,7 +147,8 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 		r.Say("Warning: the host cluster's backup ends at %s, before those of its tenants. Tenants that were deleted since may come back.",
 			r.from.End().Local().Format(timeFormat))
 	}
-	if p.retired = r.retiredPorts(ctx, config, newest, stored); len(roster) == 0 {
+	p.retired = r.retiredPorts(ctx, config, newest, stored)
+	if len(roster) == 0 {
 		return p, nil
 	}
 	for _, e := range roster {
@@ -186,10 +187,10 @@ func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.Arc
 	all := *b
 	all.LostState = nil // fail if a file is lost, because that file may record that an encryption key was retired
 	var err error
-	if all.Lines, err = b.withSuccessors(); err == nil { // a later timeline may have replaced the keys
+	if all.Timelines, err = b.withSuccessors(); err == nil { // a later timeline may have replaced the keys
 		var newest *kvdpb.ArchiveConfig
 		if newest, err = all.configAt(ctx, time.Time{}); err == nil {
-			err = b.checkInherited(ctx, all.Lines, newest)
+			err = b.checkInherited(ctx, all.Timelines, newest)
 		}
 		if err == nil {
 			return newest, nil

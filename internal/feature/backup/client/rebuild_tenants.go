@@ -58,7 +58,8 @@ func (p *tenantPlan) changes() (all []string) {
 	for _, d := range p.step.Differences {
 		all = append(all, d.Field+": "+strings.TrimPrefix(d.From+" -> "+d.To, " -> "))
 	}
-	if all = append(all, describeConfig(p.config)...); p.backup != nil {
+	all = append(all, describeConfig(p.config)...)
+	if p.backup != nil {
 		all = append(all, "its own backup to "+p.backup.Target)
 	}
 	return all
@@ -105,7 +106,8 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	}
 	steps, _ := tenantclient.Plan(current, wanted, false) // each failed step carries its own error
 	for _, step := range steps {
-		if plans[step.Name].step = step; step.Change.Record.GetPort() {
+		plans[step.Name].step = step
+		if step.Change.Record.GetPort() {
 			step.Change.Record.PortNumber, step.Change.Record.PortPosition = nil, plans[step.Name].record.PortPosition
 		}
 	}
@@ -192,7 +194,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 // is corrupt or lacks the requested state. Other errors are storage failures, after which a retry
 // may succeed.
 func (p *tenantPlan) unrestorable(err error) bool {
-	return p.wanted.Catalog == nil && !storageFailed(err) || errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing)
+	return p.wanted.Catalog == nil && !storageFailed(err) || errors.Is(err, archive.ErrCorrupt) || errors.Is(err, store.ErrMissing)
 }
 
 // storageFailed reports whether the storage did not return a file.
@@ -231,7 +233,7 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 			continue
 		}
 		later, err := r.newestConfig(ctx, &t.Backup, config)
-		if errors.Is(err, archive.ErrNoConfig) && !slices.ContainsFunc(t.Lines, func(c *archive.Catalog) bool { return len(c.Logs) > 0 }) {
+		if errors.Is(err, archive.ErrNoConfig) && !slices.ContainsFunc(t.Timelines, func(c *archive.Catalog) bool { return len(c.Logs) > 0 }) {
 			continue // this tenant's backup ended before its first log file
 		}
 		if err != nil {
@@ -258,7 +260,8 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	if p.wanted, warning, err = p.from.Resolve(ctx, archive.Point{Time: r.At}); err != nil {
 		return nil, fmt.Errorf("%w. To restore another state of this tenant, use --only %s", err, p.record.Name)
 	}
-	if p.warn(warning); r.At.IsZero() && !p.named && r.from.End().Sub(p.from.End()) > idleGrace {
+	p.warn(warning)
+	if r.At.IsZero() && !p.named && r.from.End().Sub(p.from.End()) > idleGrace {
 		p.warn("its backup ends before that of the host cluster, so later changes are lost")
 	}
 	if config, err = archive.ReadConfig(ctx, p.wanted); config.GetUncertain() {
@@ -299,12 +302,14 @@ func (r *Rebuild) upload(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSett
 	// quota for the upload and set the original quota afterward.
 	quota := p.record.Limits.GetBytes()
 	lifted := quota != 0 && uint64(done.Bytes) > quota
-	if s = proto.CloneOf(cmp.Or(s, &kvdpb.TenantSettings{})); lifted {
+	s = proto.CloneOf(cmp.Or(s, &kvdpb.TenantSettings{}))
+	if lifted {
 		s.Bytes = new(uint64(done.Bytes))
 	}
 	req := &kvdpb.TenantRestoreRequest{Name: p.record.Name, Settings: s, Replace: p.existing != nil, BumpRevision: p.bump}
 	resp, err := tenantclient.Upload(ctx, r.Fleet.Admin(), req, file, filepath.Dir(file))
-	if p.urls = resp.GetTenant().GetClientUrls(); err != nil || !lifted {
+	p.urls = resp.GetTenant().GetClientUrls()
+	if err != nil || !lifted {
 		return resp, err
 	}
 	return resp, r.Fleet.In(ctx, "", func(ctx context.Context, _ tenantclient.Conn) error {
@@ -323,7 +328,8 @@ func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
 		if p := plans[step]; step.Error == "" && p.named && p.changed != "" {
 			step.Error = r.describeChanged(p)
 		}
-		if r.Say("Tenant %s: %s", step.Name, r.describe(plans[step])); step.Error != "" {
+		r.Say("Tenant %s: %s", step.Name, r.describe(plans[step]))
+		if step.Error != "" {
 			failed++
 		}
 		if r.Applied != nil {
@@ -364,7 +370,8 @@ func (r *Rebuild) describe(p *tenantPlan) (result string) {
 	case p.step.Error != "":
 		return "FAILED: " + strings.ReplaceAll(p.step.Error, "\n", " ")
 	case p.bump > 0:
-		if result = fmt.Sprintf("%srestored from revision %d", done, p.wanted.Revision); r.At.IsZero() {
+		result = fmt.Sprintf("%srestored from revision %d", done, p.wanted.Revision)
+		if r.At.IsZero() {
 			result += ", last backed up at " + p.from.End().Local().Format(timeFormat)
 		}
 		if len(p.urls) > 0 {

@@ -237,7 +237,8 @@ func TestInterruptedTenantRebuildResumesWithPreviousSettings(t *testing.T) {
 		f.add("kvd-tenants/a-0000000000000002/", 200, 300, []string{"a"}, recorded...)
 		only.Replace = true
 		require.NoError(t, w.rebuild(f, only), w.said)
-		if c = w.clusters["a"]; finished {
+		c = w.clusters["a"]
+		if finished {
 			require.Empty(t, c.settings)
 			require.Empty(t, c.limits)
 		} else {

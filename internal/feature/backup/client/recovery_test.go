@@ -154,7 +154,7 @@ func TestInterruptedBackupStartNeverMixesOldAndNewSettings(t *testing.T) {
 	after := map[string]string{targetSetting: "file:///b", keysSetting: "key", keepSetting: "1", tenantsSetting: "on"}
 	run := func(w *world) error {
 		req := &kvdpb.BackupChangeRequest{Target: "file:///b", EncryptTo: new("key"), KeepDays: new(uint32(1)), Tenants: new(true)}
-		return Start(t.Context(), w.fleet(), suggest.Host, req, w.say)
+		return Start(t.Context(), w.fleet(), suggest.HostCluster, req, w.say)
 	}
 	interrupt(t, func() *world {
 		w := newWorld(t)

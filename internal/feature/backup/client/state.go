@@ -134,8 +134,8 @@ func (s *State) includedTarget() string {
 func (s *State) BackupID() uint64 { return IDOf(s.writer(false).GetLine()) }
 
 func includedWriter(t *kvdpb.TenantStatus) (w writer) {
-	for _, seat := range t.GetSeats() {
-		w.consider(seat.HostName, seat.Report.GetBackup(), true)
+	for _, tenantMember := range t.GetSeats() {
+		w.consider(tenantMember.HostName, tenantMember.Report.GetBackup(), true)
 	}
 	return w
 }

@@ -57,8 +57,9 @@ func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err e
 		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
 			place := archive.Place{Store: view{b.Store, dir + "/"}, Keys: b.Keys, LostState: b.LostState}
 			t := &Tenant{Backup{Place: place, dir: dir + "/", Where: archive.TenantTarget(b.Where, found, id)}, found, id, b, marked}
-			if t.followHost(lines); len(t.Lines) > 0 {
-				t.Store = view{shared.Extend(ctx, dir, t.Lines, b.Store, dir+"/"), dir + "/"}
+			t.followHost(lines)
+			if len(t.Timelines) > 0 {
+				t.Store = view{shared.Extend(ctx, dir, t.Timelines, b.Store, dir+"/"), dir + "/"}
 				all = append(all, t)
 			}
 		}
@@ -210,7 +211,7 @@ func (b *Backup) Namesakes(ctx context.Context) string {
 	if !ok || !archive.IsTenantTarget(b.Where.String()) {
 		return ""
 	}
-	host := &Backup{Where: hostTarget(b.Where), Lines: b.Lines, tree: timelines.New(nil)}
+	host := &Backup{Where: hostTarget(b.Where), Timelines: b.Timelines, tree: timelines.New(nil)}
 	var err error
 	if host.Store, err = store.Open(ctx, host.Where); err != nil {
 		return ""
@@ -284,7 +285,7 @@ func (b *Backup) roster(ctx context.Context, config *kvdpb.ArchiveConfig, stored
 			entry.ArchiveTenant, entry.lateMs = own.Record, own.AtMs
 		case storageFailed(err) && t.is(known):
 			entry.ArchiveTenant, entry.err = known, err
-		case created && (err != nil || timelines.WriterOf(t.Lines[0]).Incarnation == 0 && len(t.Windows()) > 0):
+		case created && (err != nil || timelines.WriterOf(t.Timelines[0]).Incarnation == 0 && len(t.Windows()) > 0):
 			entry.err = fmt.Errorf("it was created after the host cluster's backup ended: %w. Restore its data from %s "+
 				"with kvctl backup restore and kvctl tenant restore", cmp.Or(err, errNoRecord), t.Where)
 		default:
@@ -309,8 +310,8 @@ func sameRecord(a, b *kvdpb.ArchiveTenant) bool {
 // outlastsHost reports whether the tenant's backup continued after its host cluster's had ended.
 func (t *Tenant) outlastsHost() bool {
 	host := t.host
-	return t.End().After(host.End()) && len(newestFirst(host.tree.Succession(host.Lines[0]))) == 1 &&
-		!host.tree.ForeignHost(host.Lines[:1])(t.Lines[0]) && !t.mayBeOfTwin()
+	return t.End().After(host.End()) && len(newestFirst(host.tree.Succession(host.Timelines[0]))) == 1 &&
+		!host.tree.ForeignHost(host.Timelines[:1])(t.Timelines[0]) && !t.mayBeOfTwin()
 }
 
 // lateConfig returns the tenant's configuration at the given time if it holds a record that is
@@ -342,7 +343,7 @@ func (b *Backup) CheckOwner(ctx context.Context, name string, at time.Time) erro
 			}
 		}
 	}
-	switch w := timelines.WriterOf(b.Lines[0]); {
+	switch w := timelines.WriterOf(b.Timelines[0]); {
 	case owner == name:
 		return nil
 	case owner != "":

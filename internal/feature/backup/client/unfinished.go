@@ -126,9 +126,9 @@ func (b *Backup) everHad(ctx context.Context, wanted *kvdpb.ArchiveConfig) (bool
 		}
 		return len(absentLimits(config, wanted)) == 0
 	}
-	for _, c := range slices.Backward(b.Lines) {
+	for _, c := range slices.Backward(b.Timelines) {
 		for _, l := range c.Logs {
-			if configs, err := b.readConfigs(ctx, c.Line, l); err != nil || slices.ContainsFunc(configs, hasAll) {
+			if configs, err := b.readConfigs(ctx, c.Timeline, l); err != nil || slices.ContainsFunc(configs, hasAll) {
 				return err == nil, err
 			}
 		}

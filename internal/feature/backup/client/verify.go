@@ -70,14 +70,14 @@ func (v Verifier) Live(ctx context.Context, f tenantclient.Fleet, open func(url 
 	if err != nil {
 		return err
 	}
-	if line := now.host.GetLine(); b.chosen && line != "" && b.Lines[0].Line.String() != line {
+	if line := now.host.GetLine(); b.chosen && line != "" && b.Timelines[0].Timeline.String() != line {
 		now = &live{}
 	}
 	return v.all(ctx, b, now)
 }
 
 func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
-	end, err := v.lines(ctx, b, now.host.GetLine())
+	end, err := v.timelines(ctx, b, now.host.GetLine())
 	if now.paused {
 		v.Say("Warning: the backup is %s. It ends at %s.", Paused, b.End().Local().Format(timeFormat))
 	} else if end != nil && now.fleet.Host != nil {
@@ -119,7 +119,7 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 	for _, t := range tenants {
 		if !slices.ContainsFunc(expected, t.is) && len(t.Windows()) > 0 {
 			v.Say("Tenant %s until %s:", t.Name, t.End().Local().Format(timeFormat))
-			if _, err := v.lines(ctx, &t.Backup, ""); err != nil {
+			if _, err := v.timelines(ctx, &t.Backup, ""); err != nil {
 				failures = append(failures, fmt.Errorf("tenant %s in %s: %w", t.Name, t.Where, err))
 			}
 		}
@@ -144,7 +144,7 @@ func (v Verifier) present(ctx context.Context, host *Backup, t *Tenant, f tenant
 	if t == nil {
 		return fmt.Errorf("%w. To verify only the host cluster, add --tenants=false", errNotIncluded)
 	}
-	end, err := v.lines(ctx, &t.Backup, w.GetLine())
+	end, err := v.timelines(ctx, &t.Backup, w.GetLine())
 	if host.End().Sub(t.End()) > 2*idleGrace {
 		v.Say("Warning: its backup ends at %s, but that of the host cluster at %s.",
 			t.End().Local().Format(timeFormat), host.End().Local().Format(timeFormat))
@@ -155,19 +155,19 @@ func (v Verifier) present(ctx context.Context, host *Backup, t *Tenant, f tenant
 	return err
 }
 
-// lines verifies every timeline of b. It returns the result for the timeline named current, or for
+// timelines verifies every timeline of b. It returns the result for the timeline named current, or for
 // the newest timeline if none has that name. The result is nil if that timeline failed
 // verification.
-func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
+func (v Verifier) timelines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
 	failures := []error{b.unambiguous()}
 	if found := b.tree.Conflict(); b.chosen && len(found) > 0 {
 		v.Say("Warning: %v (%s), so a restore needs --timeline.", ErrConflict, timelines.Names(found))
 	}
-	for i, c := range b.Lines {
-		if len(b.Lines) > 1 {
-			v.Say("Timeline %s:", c.Line)
+	for i, c := range b.Timelines {
+		if len(b.Timelines) > 1 {
+			v.Say("Timeline %s:", c.Timeline)
 		}
-		if id := timelines.WriterOf(c).Incarnation; id != 0 && len(b.Lines) > 1 {
+		if id := timelines.WriterOf(c).Incarnation; id != 0 && len(b.Timelines) > 1 {
 			v.Say("Written by incarnation %016x.", id)
 		}
 		if i > 0 && len(c.Bases) == 0 {
@@ -175,12 +175,14 @@ func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *ar
 			continue
 		}
 		result, err := archive.Verify(ctx, b.Place, c, v.TempDir)
-		if i == 0 || c.Line.String() == current {
-			if end = &result; err != nil {
+		if i == 0 || c.Timeline.String() == current {
+			end = &result
+			if err != nil {
 				end = nil
 			}
 		}
-		if failures = append(failures, err); err == nil {
+		failures = append(failures, err)
+		if err == nil {
 			v.Verified(&result)
 		}
 		for _, gap := range result.Gaps {

@@ -97,9 +97,9 @@ func (s Shared) Extend(ctx context.Context, dir string, lines []*archive.Catalog
 	for name, content := range s[dir] {
 		heartbeats = append(heartbeats, store.File{Name: name, Size: int64(len(content))})
 	}
-	for _, shared := range archive.LinesIn(heartbeats) {
+	for _, shared := range archive.TimelinesIn(heartbeats) {
 		for _, c := range lines {
-			if c.Line == shared.Line {
+			if c.Timeline == shared.Timeline {
 				appendNewest(c, shared.Logs)
 			}
 		}

@@ -144,7 +144,8 @@ func (s *Sharer) collect() (f *sharedFile, contents map[string][]byte, waiting [
 			delete(f.entries, timeline)
 			continue
 		}
-		if contents[e.name] = e.content; e.stored != nil {
+		contents[e.name] = e.content
+		if e.stored != nil {
 			waiting, e.stored = append(waiting, e.stored), nil
 		}
 	}
@@ -172,7 +173,8 @@ func (s *Sharer) update(ctx context.Context, f *sharedFile, contents map[string]
 		f.store = nil // opening it again also reads the credentials again
 		return err
 	}
-	if f.name = name; name != previous {
+	f.name = name
+	if name != previous {
 		if err := s.removeOld(ctx, f, previous); err != nil {
 			s.log.Info("cannot remove old heartbeats of idle tenants", zap.Error(err))
 		}

@@ -20,7 +20,7 @@ import (
 
 const tenantDir = "kvd-tenants/a-0000000000000001"
 
-var line = archive.Line{Cluster: 9}
+var line = archive.Timeline{Cluster: 9}
 
 func heartbeatAfter(revision int64) archive.Log {
 	return archive.Log{From: revision + 1, To: revision, Time: time.Now().UTC(), Size: 1}
@@ -65,7 +65,7 @@ func TestOnlyAHeartbeatAfterTheLastFileExtendsATimeline(t *testing.T) {
 
 		earlier, later := heartbeat.Time.Add(-time.Hour), heartbeat.Time.Add(time.Hour)
 		for name, c := range map[string]struct {
-			line archive.Line
+			line archive.Timeline
 			last archive.Log
 			want time.Time
 		}{
@@ -73,9 +73,9 @@ func TestOnlyAHeartbeatAfterTheLastFileExtendsATimeline(t *testing.T) {
 			"a later file":        {line, archive.Log{From: 1, To: 5, Time: later}, later},
 			"a file was lost":     {line, archive.Log{From: 1, To: 4, Time: earlier}, earlier},
 			"a copy's revisions":  {line, archive.Log{From: 1, To: 6, Time: earlier}, earlier},
-			"a different history": {archive.Line{Cluster: 9, Number: 1}, archive.Log{From: 1, To: 5, Time: earlier}, earlier},
+			"a different history": {archive.Timeline{Cluster: 9, Number: 1}, archive.Log{From: 1, To: 5, Time: earlier}, earlier},
 		} {
-			catalog := &archive.Catalog{Line: c.line, Logs: []archive.Log{c.last}}
+			catalog := &archive.Catalog{Timeline: c.line, Logs: []archive.Log{c.last}}
 			shared.Extend(t.Context(), tenantDir, []*archive.Catalog{catalog}, root, tenantDir+"/")
 			require.Equal(t, c.want, catalog.Latest(), name)
 		}

@@ -108,7 +108,7 @@ func changedSettings(s *kvdpb.ClusterSettings, req *kvdpb.BackupChangeRequest) *
 // checkTarget fails if no member can write to the target, and warns about each member that cannot.
 func (a admin) checkTarget(ctx context.Context, s *kvdpb.ClusterSettings) (warnings []string, err error) {
 	usable := false
-	for _, r := range a.askAll(ctx, &kvdpb.ArchiverReportRequest{CheckTarget: s.GetBackupTarget(), CheckUndecided: s.BackupEncryptTo == nil}) {
+	for _, r := range a.queryAll(ctx, &kvdpb.ArchiverReportRequest{CheckTarget: s.GetBackupTarget(), CheckUndecided: s.BackupEncryptTo == nil}) {
 		switch {
 		case r.err != nil:
 			warnings = append(warnings, fmt.Sprintf("%s could not check the target: %s", r.member, status.Convert(r.err).Message()))
@@ -218,7 +218,7 @@ func (a admin) awaitWriter(
 			return nil, cmp.Or(err, errNoBackup)
 		}
 		var writer reply
-		for _, r := range a.askAll(ctx, req) {
+		for _, r := range a.queryAll(ctx, req) {
 			if r.GetWriting() && (!writer.GetWriting() || writer.Error != "") {
 				writer = r
 			}
@@ -243,8 +243,8 @@ type reply struct {
 	err    error
 }
 
-// askAll sends a request to the archivers of all running members.
-func (a admin) askAll(ctx context.Context, req *kvdpb.ArchiverReportRequest) []reply {
+// queryAll sends a request to the archivers of all running members.
+func (a admin) queryAll(ctx context.Context, req *kvdpb.ArchiverReportRequest) []reply {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	members := a.c.Placement.View().Members
@@ -259,7 +259,8 @@ func (a admin) askAll(ctx context.Context, req *kvdpb.ArchiverReportRequest) []r
 		case !m.Learner && a.c.Alive(m.Id):
 			all.Go(func() {
 				conn, err := a.c.Conn(m.Id)
-				if r.err = err; err == nil {
+				r.err = err
+				if err == nil {
 					r.ArchiverReport, r.err = kvdpb.NewArchiversClient(conn).Report(ctx, req)
 				}
 			})

@@ -83,10 +83,10 @@ type Config struct {
 	// AwaitBase blocks until a base snapshot (a full copy of the store) may be taken. The archiver
 	// calls done once the snapshot is stored.
 	AwaitBase func(ctx context.Context) (done func(), err error)
-	// Moments returns the timestamps that the cluster has recorded for a range of revisions. Newest
+	// PointsInTime returns the timestamps that the cluster has recorded for a range of revisions. Newest
 	// returns the most recent timestamp.
-	Moments func(first, last int64) []archive.Moment
-	Newest  func() archive.Moment
+	PointsInTime func(first, last int64) []archive.PointInTime
+	Newest       func() archive.PointInTime
 	// Leases lists all leases.
 	Leases func(ctx context.Context) ([]lease.Info, error)
 	// Configuration returns the cluster's settings, rate limits and tenants. It returns the same
@@ -113,10 +113,10 @@ type Included struct {
 	Record func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
 	// HostID returns the host cluster's backup ID, which also names the tenant's directories.
 	HostID func(context.Context) (uint64, error)
-	// Share is [heartbeats.Sharer.Share] of the member. HostLines, which Share needs, returns the
+	// Share is [heartbeats.Sharer.Share] of the member. HostTimelines, which Share needs, returns the
 	// number of timelines that the host cluster has recorded.
-	Share     func(hostTarget, name string, content []byte, stored func()) bool
-	HostLines func() uint32
+	Share         func(hostTarget, name string, content []byte, stored func()) bool
+	HostTimelines func() uint32
 }
 
 // Snapshot is a file of the whole store, in etcd's format without the checksum at its end.
@@ -366,7 +366,7 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 // write writes the backup until ctx ends. After each failure, it backs off and calls session again,
 // which reopens the storage.
 func (a *Archiver) write(ctx context.Context, j *job) {
-	for delay := backoff.New(retryFirst, retryMax); ; {
+	for delay := backoff.NewBackoff(retryFirst, retryMax); ; {
 		began := time.Now()
 		err := a.session(ctx, j)
 		if ctx.Err() != nil {

@@ -67,16 +67,16 @@ type fake struct {
 	where   string
 	keys    string
 	days    uint32
-	// moments holds the creation times of revisions. noted is the highest revision that the
+	// pointsInTime holds the creation times of revisions. noted is the highest revision that the
 	// archiver has recorded as its progress.
-	moments []archive.Moment
-	noted   int64
+	pointsInTime []archive.PointInTime
+	noted        int64
 	// recorded holds the rest of what the archiver has recorded.
 	recorded *kvdpb.NoteBackup
 }
 
 func newFake(t *testing.T) *fake {
-	return &fake{moments: []archive.Moment{{Revision: 1, Time: time.Now()}}, dir: t.TempDir(), revision: 1, salt: "a",
+	return &fake{pointsInTime: []archive.PointInTime{{Revision: 1, Time: time.Now()}}, dir: t.TempDir(), revision: 1, salt: "a",
 		news: make(chan struct{}), members: []*kvdpb.Member{{Id: 1, Name: "m1"}}, where: "file:///backup", days: 30,
 		recorded: &kvdpb.NoteBackup{Id: 7}}
 }
@@ -92,7 +92,7 @@ func (f *fake) change(fn func()) {
 func (f *fake) write(n int64) {
 	f.change(func() {
 		f.revision += n
-		f.moments = append(f.moments, archive.Moment{Revision: f.revision, Time: time.Now()})
+		f.pointsInTime = append(f.pointsInTime, archive.PointInTime{Revision: f.revision, Time: time.Now()})
 	})
 }
 
@@ -199,20 +199,20 @@ func (f *fake) config(s store.Store) Config {
 		},
 		Watch: f.watch, Save: f.save,
 		Hash: func(context.Context, int64) (uint32, error) { return 0, errors.New("not today") },
-		Moments: func(first, last int64) (some []archive.Moment) {
+		PointsInTime: func(first, last int64) (some []archive.PointInTime) {
 			f.Lock()
 			defer f.Unlock()
-			for _, m := range f.moments {
+			for _, m := range f.pointsInTime {
 				if m.Revision >= first && m.Revision <= last {
 					some = append(some, m)
 				}
 			}
 			return some
 		},
-		Newest: func() archive.Moment {
+		Newest: func() archive.PointInTime {
 			f.Lock()
 			defer f.Unlock()
-			return f.moments[len(f.moments)-1]
+			return f.pointsInTime[len(f.pointsInTime)-1]
 		},
 		Leases: func(context.Context) ([]lease.Info, error) { return nil, nil },
 		Open:   func(context.Context, target.Target) (store.Store, error) { return s, nil },
@@ -235,7 +235,7 @@ func run(t *testing.T, f *fake, s store.Store, story func(a *Archiver)) {
 
 func catalogs(t *testing.T, s store.Store) []*archive.Catalog {
 	t.Helper()
-	all, err := archive.Lines(t.Context(), s)
+	all, err := archive.Timelines(t.Context(), s)
 	require.NoError(t, err)
 	return all
 }
@@ -338,7 +338,7 @@ func TestDivergedHistoryStartsNewBackupTimeline(t *testing.T) {
 					f.write(80)
 					time.Sleep(10 * time.Second)
 				})
-				f.change(func() { f.revision, f.salt, f.noted, f.moments = revision, "b", noted, f.moments[:2] })
+				f.change(func() { f.revision, f.salt, f.noted, f.pointsInTime = revision, "b", noted, f.pointsInTime[:2] })
 				run(t, f, s, func(*Archiver) {
 					time.Sleep(30 * time.Second)
 					f.write(10)
@@ -463,9 +463,9 @@ func TestBackupFilesAreMergedHourlyAndRemovedWhenExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		f.days = 3
-		w := &writer{a: New(f.config(s)), job: &job{}, store: s, line: archive.Line{Cluster: 7}, token: 9}
+		w := &writer{a: New(f.config(s)), job: &job{}, store: s, timeline: archive.Timeline{Cluster: 7}, token: 9}
 		put := func(name string, content []byte) {
-			require.NoError(t, s.Put(t.Context(), w.line.Prefix()+name, bytes.NewReader(content), int64(len(content))))
+			require.NoError(t, s.Put(t.Context(), w.timeline.Prefix()+name, bytes.NewReader(content), int64(len(content))))
 		}
 		rev := int64(1)
 		for range 10 {

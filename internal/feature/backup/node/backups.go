@@ -84,7 +84,7 @@ func Open(c Cluster) *Backups {
 		awaitBase = b.c.AwaitBase
 		included = &Included{
 			Settings: b.includedSettings, Record: b.recordIncluded, HostID: b.hostBackupID,
-			Share: c.ShareHeartbeat, HostLines: func() uint32 { return b.c.HostCluster.View().BackupTimelines() },
+			Share: c.ShareHeartbeat, HostTimelines: func() uint32 { return b.c.HostCluster.View().BackupTimelines() },
 		}
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
 	} else {
@@ -100,7 +100,7 @@ func Open(c Cluster) *Backups {
 		},
 		Oldest: b.oldestKept, Barrier: b.c.Placement.Barrier, Record: b.record, HostIncarnation: hostIncarnation,
 		Watch: fromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, Scan: c.Saver.Scan, AwaitBase: awaitBase, Hash: b.stateHash,
-		Moments: b.momentsOf, Newest: b.newestMoment,
+		PointsInTime: b.pointsInTime, Newest: b.newestPointInTime,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)
 			return all, err
@@ -135,23 +135,23 @@ func (b *Backups) ArchiveHistory(ctx context.Context, revision int64) error {
 	return nil
 }
 
-// momentsOf returns the recorded times of a range of revisions.
-func (b *Backups) momentsOf(first, last int64) (some []archive.Moment) {
+// pointsInTime returns the recorded times of a range of revisions.
+func (b *Backups) pointsInTime(first, last int64) (some []archive.PointInTime) {
 	for at := range b.c.Placement.View().Times().All() {
 		if at.Revision >= first && at.Revision <= last {
-			some = append(some, momentOf(at))
+			some = append(some, pointInTimeOf(at))
 		}
 	}
 	return some
 }
 
-func (b *Backups) newestMoment() archive.Moment {
+func (b *Backups) newestPointInTime() archive.PointInTime {
 	newest, _ := b.c.Placement.View().Times().Newest()
-	return momentOf(newest)
+	return pointInTimeOf(newest)
 }
 
-func momentOf(m clusterstate.Moment) archive.Moment {
-	return archive.Moment{Revision: m.Revision, Time: time.UnixMilli(m.UnixMillis)}
+func pointInTimeOf(m clusterstate.PointInTime) archive.PointInTime {
+	return archive.PointInTime{Revision: m.Revision, Time: time.UnixMilli(m.UnixMillis)}
 }
 
 func (b *Backups) saveBase(ctx context.Context) (*Snapshot, error) {

@@ -29,7 +29,7 @@ var errAlone = errors.New("the cluster has no quorum, so the snapshot could be i
 // makeBases stores a base snapshot once a day, and whenever the newest logged revision cannot be
 // restored from the existing files.
 func (w *writer) makeBases(ctx context.Context) error {
-	for retry := backoff.New(2*retryFirst, maxBaseRetry); ; {
+	for retry := backoff.NewBackoff(2*retryFirst, maxBaseRetry); ; {
 		var err error
 		if w.baseDue() {
 			err = w.makeBase(ctx)
@@ -71,7 +71,7 @@ func (w *writer) baseDue() bool {
 	defer w.job.mu.Unlock()
 	// Use the absolute age, so that a wall clock that was set back does not postpone the next base
 	// snapshot.
-	return !w.job.broken.IsZero() || time.Since(c.Bases[len(c.Bases)-1].Time).Abs() >= baseEvery
+	return !w.job.stateLostAt.IsZero() || time.Since(c.Bases[len(c.Bases)-1].Time).Abs() >= baseEvery
 }
 
 // makeBase takes a base snapshot and stores it. The backup log was started earlier, so it has all
@@ -122,8 +122,8 @@ func (w *writer) makeBase(ctx context.Context) error {
 	w.job.leases.restart()
 	w.record(func(v *inventory) {
 		v.files = v.files.With(nil, []archive.Base{b})
-		if !v.broken.After(began) {
-			v.broken = time.Time{}
+		if !v.stateLostAt.After(began) {
+			v.stateLostAt = time.Time{}
 		}
 	})
 	w.a.update(func(p *progress) { p.baseRequests -= requests })
@@ -140,7 +140,8 @@ func (w *writer) storeBase(ctx context.Context, name string, f *Snapshot) (size 
 		})
 		return size, err
 	}
-	if size = f.Size + sha256.Size; w.to != nil {
+	size = f.Size + sha256.Size
+	if w.to != nil {
 		if size, err = w.to.Size(size); err != nil {
 			return 0, err
 		}
@@ -165,8 +166,9 @@ func (w *writer) stream(ctx context.Context, name string, size int64, write func
 		out.CloseWithError(err)
 	})
 	content := &baseContent{Reader: r, estimate: max(w.a.newestBase().Size, w.job.attemptedBytes.Load())}
-	err := w.store.Put(ctx, w.line.Prefix()+name, content, size)
-	if w.job.attemptedBytes.Store(0); err != nil {
+	err := w.store.Put(ctx, w.timeline.Prefix()+name, content, size)
+	w.job.attemptedBytes.Store(0)
+	if err != nil {
 		w.job.attemptedBytes.Store(max(content.estimate, content.read.Load()))
 	}
 	return err
@@ -231,7 +233,7 @@ func (a *Archiver) snapshot(ctx context.Context) (*Snapshot, error) {
 		return a.cfg.Save(ctx)
 	case "prefer-etcd":
 		f, err := a.cfg.Save(ctx)
-		if !scratch.IsFull(err) {
+		if !scratch.IsDiskFull(err) {
 			return f, err
 		}
 		a.log.Warn("a base snapshot in etcd's format does not fit on this member's disk; using the compressed format, " +

@@ -94,7 +94,7 @@ func TestClusterConfigIsRestorableDespiteCorruptBackupLog(t *testing.T) {
 			return func() {}, nil
 		}
 		truncate := func(c *archive.Catalog, l archive.Log) {
-			require.NoError(t, s.Put(t.Context(), c.Line.Prefix()+l.Name(), strings.NewReader("x"), 1))
+			require.NoError(t, s.Put(t.Context(), c.Timeline.Prefix()+l.Name(), strings.NewReader("x"), 1))
 		}
 		runWith(t, cfg, func(*Archiver) {
 			time.Sleep(time.Minute)
@@ -149,7 +149,7 @@ func TestInterruptedBaseOfUnknownSizeLeavesNoFile(t *testing.T) {
 		_, err := io.WriteString(out, "half")
 		return cmp.Or(err, io.EOF)
 	}))
-	left, err := os.ReadDir(filepath.Join(dir, w.line.Prefix(), "base"))
+	left, err := os.ReadDir(filepath.Join(dir, w.timeline.Prefix(), "base"))
 	require.NoError(t, err)
 	require.Empty(t, left)
 }

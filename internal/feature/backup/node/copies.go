@@ -34,7 +34,7 @@ func (a *Archiver) foreign(markers []string, startedMs int64) bool {
 	})
 }
 
-func (w *writer) listMarkers(ctx context.Context, line archive.Line) (names []string, err error) {
+func (w *writer) listMarkers(ctx context.Context, line archive.Timeline) (names []string, err error) {
 	err = w.store.List(ctx, line.Prefix()+timelines.MarkerPrefix, func(f store.File) error {
 		names = append(names, strings.TrimPrefix(f.Name, line.Prefix()))
 		return nil
@@ -53,18 +53,18 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 	if w.a.cfg.HostIncarnation != nil {
 		m.Host = w.a.cfg.HostIncarnation()
 	}
-	if previous := int(noted.MarkedLines); previous <= w.line.Number {
+	if previous := int(noted.MarkedLines); previous <= w.timeline.Number {
 		m.Parent = cmp.Or(m.Parent, previous)
 	}
 	if _, err := w.a.cfg.Record(ctx, &kvdpb.NoteBackup{StartedMs: m.StartedMs}); err != nil {
 		return fmt.Errorf("note the writer's start: %w", err)
 	}
 	w.startedMs = m.StartedMs
-	if err := w.store.Put(ctx, w.line.Prefix()+m.Name(), strings.NewReader(""), 0); err != nil {
+	if err := w.store.Put(ctx, w.timeline.Prefix()+m.Name(), strings.NewReader(""), 0); err != nil {
 		return fmt.Errorf("store the timeline's marker: %w", err)
 	}
 	// Two copies may have chosen the same new timeline. At least one sees the other's marker.
-	names, err := w.listMarkers(ctx, w.line)
+	names, err := w.listMarkers(ctx, w.timeline)
 	if err != nil {
 		return fmt.Errorf("list the timeline's markers: %w", err)
 	}
@@ -72,7 +72,7 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 		w.unmark(ctx, *m)
 		return errForeign
 	}
-	if _, err := w.a.cfg.Record(ctx, &kvdpb.NoteBackup{MarkedLines: uint32(w.line.Number + 1)}); err != nil {
+	if _, err := w.a.cfg.Record(ctx, &kvdpb.NoteBackup{MarkedLines: uint32(w.timeline.Number + 1)}); err != nil {
 		return fmt.Errorf("note the backup's timeline: %w", err)
 	}
 	w.unmark(ctx, earlier...)
@@ -81,7 +81,7 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 
 func (w *writer) unmark(ctx context.Context, markers ...timelines.Writer) {
 	for _, m := range markers {
-		if err := w.store.Remove(ctx, w.line.Prefix()+m.Name()); err != nil {
+		if err := w.store.Remove(ctx, w.timeline.Prefix()+m.Name()); err != nil {
 			w.a.log.Info("cannot remove a marker of the continuous backup", zap.Error(err))
 			return
 		}
@@ -101,14 +101,15 @@ func (w *writer) checkCopies(ctx context.Context) error {
 	w.checkedCopies = time.Now()
 	short, cancel := context.WithTimeout(ctx, markersTimeout)
 	defer cancel()
-	own, err := w.listMarkers(short, w.line)
+	own, err := w.listMarkers(short, w.timeline)
 	if err != nil {
 		return ctx.Err() // keep storing changes; the survey reports a storage that cannot be listed
 	}
 	// If this listing fails, the next survey finds the new timeline.
-	next, _ := w.listMarkers(short, archive.Line{Cluster: w.line.Cluster, Number: int(w.nextLine.Load())})
+	next, _ := w.listMarkers(short, archive.Timeline{Cluster: w.timeline.Cluster, Number: int(w.nextTimeline.Load())})
 	others := slices.DeleteFunc(slices.Concat(own, next), func(name string) bool { return name == w.marker.Name() })
-	if slices.Sort(others); !slices.Equal(others, w.otherMarkers) {
+	slices.Sort(others)
+	if !slices.Equal(others, w.otherMarkers) {
 		w.otherMarkers = others
 		notify.Wake(w.surveyNews)
 	}
@@ -117,7 +118,7 @@ func (w *writer) checkCopies(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("get the backup's progress from the cluster: %w", err)
 		}
-		if w.startedMs = noted.GetStartedMs(); w.a.foreign(own, w.startedMs) || int(noted.GetLines()) != w.line.Number+1 {
+		if w.startedMs = noted.GetStartedMs(); w.a.foreign(own, w.startedMs) || int(noted.GetLines()) != w.timeline.Number+1 {
 			return errForeign
 		}
 	}
@@ -127,18 +128,18 @@ func (w *writer) checkCopies(ctx context.Context) error {
 	return nil
 }
 
-// compareLines updates the report of timelines that ran at the same time. It returns true if a
+// compareTimelines updates the report of timelines that ran at the same time. It returns true if a
 // newer timeline looks like this one's successor, because this writer has stored nothing since.
-func (w *writer) compareLines(lines []*archive.Catalog) (overtaken bool) {
-	tree, own, conflict, newest := timelines.New(lines), catalogOf(lines, w.line), "", w.line.Number
+func (w *writer) compareTimelines(lines []*archive.Catalog) (overtaken bool) {
+	tree, own, conflict, newest := timelines.New(lines), catalogOf(lines, w.timeline), "", w.timeline.Number
 	for _, c := range lines {
-		newest = max(newest, c.Line.Number)
-		overtaken = overtaken || c.Line.Number > w.line.Number && !timelines.Empty(c) && !tree.Concurrent(own, c)
+		newest = max(newest, c.Timeline.Number)
+		overtaken = overtaken || c.Timeline.Number > w.timeline.Number && !timelines.Empty(c) && !tree.Concurrent(own, c)
 	}
-	w.nextLine.Store(int64(newest + 1))
+	w.nextTimeline.Store(int64(newest + 1))
 	if found := tree.Conflict(); len(found) > 0 {
 		conflict = fmt.Sprintf("the timelines %s ran at the same time, so a restore needs --timeline; this cluster writes %s. "+
-			"Stop the backup of the cluster that is a copy, then see `kvctl backup prefer --help`", timelines.Names(found), w.line)
+			"Stop the backup of the cluster that is a copy, then see `kvctl backup prefer --help`", timelines.Names(found), w.timeline)
 	}
 	changed := false
 	w.a.update(func(p *progress) { changed, p.conflict = p.conflict != conflict, conflict })

@@ -18,7 +18,7 @@ import (
 // diskCopy returns a stopped copy of the cluster that keeps its backup for one day.
 func (m *month) diskCopy(incarnation uint64) *month {
 	c := &month{t: m.t, rng: m.rng, root: m.root, storage: m.storage, world: newWorld(m.t.TempDir(), m.root, 1)}
-	c.states, c.events, c.moments = slices.Clone(m.states), slices.Clone(m.events), slices.Clone(m.moments)
+	c.states, c.events, c.pointsInTime = slices.Clone(m.states), slices.Clone(m.events), slices.Clone(m.pointsInTime)
 	c.note(&c.noted, m.note(&m.noted, &kvdpb.NoteBackup{}))
 	c.incarnation.Store(incarnation)
 	return c
@@ -47,7 +47,7 @@ func TestCopiesWriteSeparateTimelines(t *testing.T) {
 				time.Sleep(2 * time.Hour)
 				for _, m := range all {
 					require.Contains(t, m.report().Problem, "ran at the same time")
-					lines, err := archive.LinesNamed(t.Context(), m.storage, m.report().Line)
+					lines, err := archive.TimelinesNamed(t.Context(), m.storage, m.report().Line)
 					require.NoError(t, err)
 					m.requireRestores(lines, archive.Point{}, m.now())
 				}
@@ -105,7 +105,7 @@ func TestBackupOfEarlierReleaseContinuesInItsTimeline(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		})
 		old := catalogs(t, s)[0]
-		require.NoError(t, s.Remove(t.Context(), old.Line.Prefix()+old.Markers[0]))
+		require.NoError(t, s.Remove(t.Context(), old.Timeline.Prefix()+old.Markers[0]))
 		f.recorded = &kvdpb.NoteBackup{}
 		run(t, f, s, func(a *Archiver) {
 			f.write(5)

@@ -42,7 +42,7 @@ func (w *writer) open() error {
 	if w.file != nil {
 		return nil
 	}
-	head := &kvdpb.ArchiveHead{ClusterId: w.line.Cluster, From: w.from, Run: uint64(w.token), MemberId: w.a.cfg.Member, Version: version.Version}
+	head := &kvdpb.ArchiveHead{ClusterId: w.timeline.Cluster, From: w.from, Run: uint64(w.token), MemberId: w.a.cfg.Member, Version: version.Version}
 	out, err := archive.NewWriter(head, w.to)
 	w.file = &file{w: out, opened: time.Now(), leases: map[int64]bool{}}
 	return err
@@ -65,8 +65,8 @@ func (w *writer) finish(ctx context.Context, f *file) (err error) {
 	if f.log.Empty() && f.log.To == w.last.To && !f.log.Time.After(w.last.Time) {
 		f.log.Time = w.last.Time.Add(time.Millisecond) // the name must differ from that of the previous file
 	}
-	for _, m := range w.a.cfg.Moments(w.from, w.upto) {
-		if err := f.w.Moment(&kvdpb.ArchiveMoment{Revision: m.Revision, AtMs: m.Time.UnixMilli()}); err != nil {
+	for _, m := range w.a.cfg.PointsInTime(w.from, w.upto) {
+		if err := f.w.PointInTime(&kvdpb.ArchiveMoment{Revision: m.Revision, AtMs: m.Time.UnixMilli()}); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (w *writer) endTime(ctx context.Context) (time.Time, error) {
 // until returns the current time.
 func (a *Archiver) until(revision int64) time.Time {
 	if a.cfg.Newest().Revision > revision {
-		if some := a.cfg.Moments(revision+1, math.MaxInt64); len(some) > 0 {
+		if some := a.cfg.PointsInTime(revision+1, math.MaxInt64); len(some) > 0 {
 			return nameTime(some[0].Time)
 		}
 	}

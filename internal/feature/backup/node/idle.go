@@ -29,9 +29,9 @@ type sharing struct {
 	hostTarget, dir string
 	// ownFile is when the writer last stored a file of its own.
 	ownFile time.Time
-	// hostLines is the host cluster's number of timelines, and alerted is when it last changed.
-	hostLines uint32
-	alerted   time.Time
+	// hostTimelines is the host cluster's number of timelines, and alerted is when it last changed.
+	hostTimelines uint32
+	alerted       time.Time
 	// idle is set from a shared heartbeat until the next change is stored.
 	idle atomic.Bool
 }
@@ -43,7 +43,7 @@ func (w *writer) beginSharing(where target.Target) {
 		return
 	}
 	s, tenants := &w.sharing, path.Dir(where.Prefix)
-	s.dir, s.hostLines = path.Join(path.Base(tenants), path.Base(where.Prefix))+"/", w.a.host.HostLines()
+	s.dir, s.hostTimelines = path.Join(path.Base(tenants), path.Base(where.Prefix))+"/", w.a.host.HostTimelines()
 	if where.Prefix = path.Dir(tenants); where.Prefix == "." {
 		where.Prefix = ""
 	}
@@ -67,8 +67,8 @@ func (w *writer) mayShare(f *file) bool {
 	if s.dir == "" {
 		return false
 	}
-	if lines := w.a.host.HostLines(); lines != s.hostLines {
-		s.hostLines, s.alerted = lines, time.Now()
+	if lines := w.a.host.HostTimelines(); lines != s.hostTimelines {
+		s.hostTimelines, s.alerted = lines, time.Now()
 	}
 	return f.log.Empty() && !f.state && w.a.cfg.Newest().Revision <= f.log.To &&
 		time.Since(s.ownFile) < idleEvery && time.Since(s.alerted) >= alertFor &&
@@ -81,13 +81,14 @@ func (w *writer) shareHeartbeat(ctx context.Context, f *file) (bool, error) {
 	if err := w.noteProgress(ctx, heartbeat); err != nil {
 		return false, err
 	}
-	shared := w.a.host.Share(s.hostTarget, s.dir+w.line.Prefix()+heartbeat.Name(), f.content, func() {
+	shared := w.a.host.Share(s.hostTarget, s.dir+w.timeline.Prefix()+heartbeat.Name(), f.content, func() {
 		if ctx.Err() == nil {
 			w.record(func(v *inventory) { v.shared = heartbeat })
 			w.a.update(func(p *progress) { p.storedAt = time.Now() })
 		}
 	})
-	if s.idle.Store(shared); shared {
+	s.idle.Store(shared)
+	if shared {
 		w.file, w.stored = nil, time.Now()
 	}
 	return shared, nil
@@ -101,6 +102,6 @@ func (w *writer) storedOwn(l archive.Log) {
 		if !l.Empty() {
 			s.idle.Store(false)
 		}
-		w.a.host.Share(s.hostTarget, s.dir+w.line.Prefix()+l.Name(), nil, nil)
+		w.a.host.Share(s.hostTarget, s.dir+w.timeline.Prefix()+l.Name(), nil, nil)
 	}
 }

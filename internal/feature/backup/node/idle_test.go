@@ -52,7 +52,7 @@ type idleTenants struct {
 	tenants          []*world
 	archivers        []*Archiver
 	own, shared      atomic.Int64
-	hostLines        atomic.Uint32
+	hostTimelines    atomic.Uint32
 	sharedFileDenied atomic.Bool
 }
 
@@ -89,7 +89,7 @@ func startIdleTenants(t *testing.T, count int) *idleTenants {
 		cfg.Open = func(_ context.Context, where target.Target) (store.Store, error) {
 			return billed{below{m.root, where.Prefix + "/"}, &m.own}, nil
 		}
-		cfg.Included.Share, cfg.Included.HostLines = sharer.Share, m.hostLines.Load
+		cfg.Included.Share, cfg.Included.HostTimelines = sharer.Share, m.hostTimelines.Load
 		a := New(cfg)
 		go a.Run(t.Context())
 		m.tenants, m.archivers = append(m.tenants, w), append(m.archivers, a)
@@ -160,10 +160,10 @@ func TestIdleTenantChecksForCopiesWhenItsHostClusterChangesTimeline(t *testing.T
 	synctest.Test(t, func(t *testing.T) {
 		m := startIdleTenants(t, 1)
 		twin := timelines.Writer{Incarnation: 1, StartedMs: time.Now().UnixMilli()}
-		name := idleDir(0) + "/" + archive.Line{Cluster: 9}.Prefix() + twin.Name()
+		name := idleDir(0) + "/" + archive.Timeline{Cluster: 9}.Prefix() + twin.Name()
 		require.NoError(t, m.root.Put(t.Context(), name, strings.NewReader(""), 0))
-		m.hostLines.Add(1)
+		m.hostTimelines.Add(1)
 		time.Sleep(70 * time.Second)
-		require.Equal(t, archive.Line{Cluster: 9, Number: 1}.String(), m.archivers[0].Describe().Line)
+		require.Equal(t, archive.Timeline{Cluster: 9, Number: 1}.String(), m.archivers[0].Describe().Line)
 	})
 }

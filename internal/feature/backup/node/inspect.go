@@ -27,10 +27,10 @@ type inventory struct {
 	corrupt, stateFiles map[string]bool
 	// shared is the last heartbeat that was stored in the member's shared file, if any.
 	shared archive.Log
-	// broken is the last time that a log file with only user, role or lease changes was found to be
+	// stateLostAt is the last time that a log file with only user, role or lease changes was found to be
 	// missing or corrupt. Such a file has no revisions, so its loss leaves no gap in the names of
 	// the other files. Only a later base snapshot repairs the loss.
-	broken time.Time
+	stateLostAt time.Time
 }
 
 // catalog returns the known files, or nil before the first listing. The result is never modified.
@@ -84,7 +84,7 @@ func (w *writer) foundCorrupt(name string, err error) {
 	w.record(func(v *inventory) {
 		known, v.corrupt[name] = v.corrupt[name], true
 		if v.stateFiles[name] && !known {
-			v.broken = time.Now()
+			v.stateLostAt = time.Now()
 		}
 	})
 	if !known {
@@ -101,18 +101,18 @@ var errForeign = errors.New("the timeline has files that this cluster never wrot
 // returns the files of all the cluster's timelines.
 func (w *writer) survey(ctx context.Context) ([]*archive.Catalog, error) {
 	before := w.job.catalog()
-	lines, err := archive.LinesOf(ctx, w.store, w.line.Cluster)
+	lines, err := archive.TimelinesOf(ctx, w.store, w.timeline.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	listed := catalogOf(lines, w.line)
+	listed := catalogOf(lines, w.timeline)
 	if listed.Last() > w.job.catalog().Last() {
 		if most, err := w.a.note(ctx, 0, 0); err == nil && listed.Last() > most {
 			return nil, errForeign
 		}
 	}
 	w.inspect(before, listed)
-	if w.compareLines(lines) {
+	if w.compareTimelines(lines) {
 		// Store a file even if the cluster is idle, to show that it is still running.
 		short, cancel := context.WithTimeout(ctx, flushTimeout)
 		defer cancel()
@@ -124,8 +124,8 @@ func (w *writer) survey(ctx context.Context) ([]*archive.Catalog, error) {
 // inspect replaces the inventory with a listing, and reports files that were lost or have changed.
 // before is the inventory from before the listing began.
 func (w *writer) inspect(before, listed *archive.Catalog) {
-	if before == nil || before.Line != listed.Line {
-		before = &archive.Catalog{Line: listed.Line}
+	if before == nil || before.Timeline != listed.Timeline {
+		before = &archive.Catalog{Timeline: listed.Timeline}
 		w.record(func(v *inventory) {
 			v.files, v.corrupt, v.stateFiles, v.shared = before, map[string]bool{}, map[string]bool{}, archive.Log{}
 		})
@@ -133,7 +133,7 @@ func (w *writer) inspect(before, listed *archive.Catalog) {
 	sizes, had := sizesOf(listed), sizesOf(before)
 	for name, size := range sizes {
 		if old, ok := had[name]; ok && size < old {
-			w.foundCorrupt(name, fmt.Errorf("%s%s has shrunk from %d to %d bytes", w.line.Prefix(), name, old, size))
+			w.foundCorrupt(name, fmt.Errorf("%s%s has shrunk from %d to %d bytes", w.timeline.Prefix(), name, old, size))
 		}
 	}
 	var lost []string
@@ -151,12 +151,12 @@ func (w *writer) inspect(before, listed *archive.Catalog) {
 	})
 	for name, size := range sizes {
 		if damage.Truncated(name, size) {
-			w.foundCorrupt(name, fmt.Errorf("%s%s: %w: it was truncated to %d bytes", w.line.Prefix(), name, archive.ErrDamaged, size))
+			w.foundCorrupt(name, fmt.Errorf("%s%s: %w: it was truncated to %d bytes", w.timeline.Prefix(), name, archive.ErrCorrupt, size))
 		}
 	}
 	if len(lost) > 0 {
 		w.a.log.Error("files were removed from the continuous backup", zap.Int("files", len(lost)), zap.String("first", lost[0]))
-		w.a.incident(fmt.Sprintf("files were removed from the storage (%d, for example %s%s)", len(lost), w.line.Prefix(), lost[0]))
+		w.a.incident(fmt.Sprintf("files were removed from the storage (%d, for example %s%s)", len(lost), w.timeline.Prefix(), lost[0]))
 	}
 }
 
@@ -193,7 +193,7 @@ func (v *inventory) lost(before *archive.Catalog, present map[string]int64, keep
 			}
 		case l.Run == archive.MergedRun,
 			v.stateFiles[name] && !slices.Contains(v.files.With([]archive.Log{l}, nil).Covered(), l):
-			names, v.broken = append(names, name), time.Now()
+			names, v.stateLostAt = append(names, name), time.Now()
 		}
 	}
 	return names
@@ -204,7 +204,7 @@ func (v *inventory) lost(before *archive.Catalog, present map[string]int64, keep
 // because that file has been replaced.
 func (w *writer) loadMarkers(ctx context.Context) error {
 	w.markers = map[string]string{}
-	prefix, sizes := w.line.Prefix(), sizesOf(w.job.catalog())
+	prefix, sizes := w.timeline.Prefix(), sizesOf(w.job.catalog())
 	return w.store.List(ctx, prefix+damage.Dir, func(f store.File) error {
 		m, ok := damage.Parse(strings.TrimPrefix(f.Name, prefix))
 		if !ok {
@@ -215,7 +215,7 @@ func (w *writer) loadMarkers(ctx context.Context) error {
 			w.record(func(v *inventory) { v.corrupt[m.File] = true })
 			w.a.update(func(p *progress) {
 				if m.Found.After(p.incidentAt) {
-					p.incident, p.incidentAt = fmt.Sprintf("%s%s: %v", prefix, m.File, archive.ErrDamaged), m.Found
+					p.incident, p.incidentAt = fmt.Sprintf("%s%s: %v", prefix, m.File, archive.ErrCorrupt), m.Found
 				}
 			})
 		}
@@ -235,7 +235,7 @@ func (w *writer) saveMarkers(ctx context.Context) {
 		if !w.job.isCorrupt(name) || w.markers[name] != "" {
 			continue
 		}
-		marker := w.line.Prefix() + damage.Marker{Found: time.Now(), File: name, Size: size}.Name()
+		marker := w.timeline.Prefix() + damage.Marker{Found: time.Now(), File: name, Size: size}.Name()
 		if err := w.store.Put(ctx, marker, strings.NewReader(""), 0); err != nil {
 			w.a.log.Info("cannot record that a file of the continuous backup is corrupt; will retry", zap.Error(err))
 			return

@@ -59,7 +59,8 @@ func TestConfigChangeDuringStorageOutageKeepsItsTimestamp(t *testing.T) {
 				change("a")
 				s.Fail(errors.New("away"))
 				change("b")
-				if change("c"); !restart {
+				change("c")
+				if !restart {
 					catchUp(a)
 				}
 			})
@@ -94,8 +95,9 @@ func TestCorruptBackupFileIsReportedAfterRestart(t *testing.T) {
 			run(t, f, s, func(*Archiver) {
 				time.Sleep(10 * time.Second)
 				c := catalogs(t, s)[0]
-				require.NoError(t, s.Put(t.Context(), c.Line.Prefix()+c.Bases[0].Name(), strings.NewReader(strings.Repeat("x", size)), int64(size)))
-				if f.write(5); noticed {
+				require.NoError(t, s.Put(t.Context(), c.Timeline.Prefix()+c.Bases[0].Name(), strings.NewReader(strings.Repeat("x", size)), int64(size)))
+				f.write(5)
+				if noticed {
 					time.Sleep(3 * time.Minute)
 				}
 			})
@@ -172,10 +174,10 @@ func TestRestoreSkipsCorruptFileWithoutRevisionsOnlyIfAllowed(t *testing.T) {
 		})
 		c := catalogs(t, s)[0]
 		require.True(t, c.Logs[len(c.Logs)-1].Empty())
-		require.NoError(t, s.Put(t.Context(), c.Line.Prefix()+c.Logs[len(c.Logs)-1].Name(), strings.NewReader("x"), 1))
+		require.NoError(t, s.Put(t.Context(), c.Timeline.Prefix()+c.Logs[len(c.Logs)-1].Name(), strings.NewReader("x"), 1))
 		r := archive.Restoring{Wanted: archive.Wanted{From: archive.Place{Store: s}, Catalog: c, Revision: 6}, Output: t.TempDir() + "/out.db"}
 		_, err := archive.Restore(t.Context(), r)
-		require.ErrorIs(t, err, archive.ErrDamaged)
+		require.ErrorIs(t, err, archive.ErrCorrupt)
 		r.From.LostState = func(error) error { return nil }
 		done, err := archive.Restore(t.Context(), r)
 		require.NoError(t, err)

@@ -131,7 +131,8 @@ func (j *leaseJournal) earliestChange(began time.Time) time.Time {
 	if !j.announced.IsZero() && !since.IsZero() {
 		since = j.announced
 	}
-	if j.listed = began; !j.announced.After(began) {
+	j.listed = began
+	if !j.announced.After(began) {
 		j.announced = time.Time{}
 	}
 	return since

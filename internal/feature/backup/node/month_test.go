@@ -51,8 +51,8 @@ type month struct {
 	tenants, deleted []*month
 	// record is set for a tenant.
 	record *kvdpb.ArchiveTenant
-	// harmed is when the test last damaged the backup or caused a gap in it.
-	harmed time.Time
+	// corrupted is when the test last damaged the backup or caused a gap in it.
+	corrupted time.Time
 	// restored and refused count the checked points in time that could and could not be restored.
 	restored, refused int
 	// rebuilt counts the tenants that were restored together with their host cluster.
@@ -250,7 +250,7 @@ func (m *month) outage(discardHistory bool) {
 			m.change(func(s *state) { m.write(s, "lost", "x", 0); m.oldest = s.revision })
 			time.Sleep(2 * settled)
 		}
-		m.harmed = time.Now()
+		m.corrupted = time.Now()
 	}
 	m.root.Fail(nil)
 	time.Sleep(settled)
@@ -268,8 +268,8 @@ func (m *month) damage() {
 			names = append(names, l.Name())
 		}
 	}
-	name := c.Line.Prefix() + names[m.rng.IntN(len(names))]
-	m.harmed = time.Now()
+	name := c.Timeline.Prefix() + names[m.rng.IntN(len(names))]
+	m.corrupted = time.Now()
 	if m.rng.IntN(2) == 0 {
 		require.NoError(m.t, m.storage.Put(m.t.Context(), name, strings.NewReader("x"), 1))
 		time.Sleep(3 * slowIntervals.survey)
@@ -279,14 +279,14 @@ func (m *month) damage() {
 	require.NoError(m.t, m.storage.Remove(m.t.Context(), name))
 	time.Sleep(3 * slowIntervals.survey)
 	require.NotEmpty(m.t, m.report().Problem, name)
-	m.harmed = time.Now()
+	m.corrupted = time.Now()
 }
 
 func (m *month) check() {
 	r := m.report()
 	require.Less(m.t, r.BehindSeconds, int64(60))
 	require.Empty(m.t, r.Error)
-	if time.Since(m.harmed) > incidentLasts+2*slowIntervals.survey {
+	if time.Since(m.corrupted) > incidentLasts+2*slowIntervals.survey {
 		require.Empty(m.t, r.Problem, "a false alarm")
 	}
 	lines := catalogs(m.t, m.storage)
@@ -334,7 +334,7 @@ func (m *month) checkTenants() {
 		state, ok := tenant.stateAt(at)
 		// A tenant's daily snapshots are not in step with the host cluster's, so only the retention
 		// period is common to both.
-		if ok && slices.Contains(want.config.Tenants, tenant.record) && tenant.harmed.Before(at.Add(-2*day)) && time.Since(at) < 6*day {
+		if ok && slices.Contains(want.config.Tenants, tenant.record) && tenant.corrupted.Before(at.Add(-2*day)) && time.Since(at) < 6*day {
 			tenant.requireRestores(catalogs(m.t, tenant.storage), archive.Point{Time: at}, state)
 			m.rebuilt++
 		}
@@ -372,7 +372,8 @@ func (m *month) requireRestores(lines []*archive.Catalog, p archive.Point, want 
 	defer r.Close()
 	keys, wantKeys, leases := map[string]string{}, map[string]string{}, map[int64]int64{}
 	require.NoError(t, r.Rows(t.Context(), func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		if keys[string(kv.Key)] = fmt.Sprint(kv.Value, kv.Create, kv.Mod, kv.Version, kv.Lease); rev.Tombstone {
+		keys[string(kv.Key)] = fmt.Sprint(kv.Value, kv.Create, kv.Mod, kv.Version, kv.Lease)
+		if rev.Tombstone {
 			delete(keys, string(kv.Key))
 		}
 		return nil
@@ -419,7 +420,7 @@ func TestLossOfBackupFileWithAuthOrLeaseChangesIsReported(t *testing.T) {
 		last := slices.MaxFunc(c.Logs, func(a, b archive.Log) int { return a.Time.Compare(b.Time) })
 		m.change(func(s *state) { m.write(s, "k", "1", 0) })
 		time.Sleep(settled)
-		require.NoError(t, m.storage.Remove(t.Context(), c.Line.Prefix()+last.Name()))
+		require.NoError(t, m.storage.Remove(t.Context(), c.Timeline.Prefix()+last.Name()))
 		lines := catalogs(t, m.storage)
 		_, err := m.restore(lines, archive.Point{})
 		require.ErrorContains(t, err, last.Name()+" is missing")
@@ -456,7 +457,7 @@ func TestClustersWithSameIDKeepSeparateBackupsInOneTarget(t *testing.T) {
 			west.work(2)
 		}
 		for _, m := range []*month{east, west} {
-			lines, err := archive.LinesNamed(t.Context(), m.storage, m.report().Line)
+			lines, err := archive.TimelinesNamed(t.Context(), m.storage, m.report().Line)
 			require.NoError(t, err)
 			m.requireRestores(lines, archive.Point{}, m.now())
 		}
@@ -468,7 +469,7 @@ func TestClustersWithSameIDKeepSeparateBackupsInOneTarget(t *testing.T) {
 func TestUnencryptedBackupNeedsOptInIfTargetHoldsEncryptedBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root := &storetest.Memory{}
-		sealed := archive.Line{Cluster: 9}.Prefix() + archive.Base{Revision: 1, Time: time.Now(), Sealed: true}.Name()
+		sealed := archive.Timeline{Cluster: 9}.Prefix() + archive.Base{Revision: 1, Time: time.Now(), Sealed: true}.Name()
 		require.NoError(t, root.Put(t.Context(), sealed, strings.NewReader("x"), 1))
 		w := newWorld(t.TempDir(), root, 5)
 		w.start(1)

@@ -56,9 +56,9 @@ type world struct {
 	mu     sync.Mutex
 	states []state
 	// events has one event for each revision from 2 on.
-	events  []*mvccpb.Event
-	moments []archive.Moment
-	oldest  int64
+	events       []*mvccpb.Event
+	pointsInTime []archive.PointInTime
+	oldest       int64
 	// noted is the recorded progress of the cluster's own backup. notedIncluded is the progress of
 	// a tenant's part of the host cluster's backup.
 	noted, notedIncluded kvdpb.NoteBackup
@@ -75,9 +75,9 @@ type runningMember struct {
 func newWorld(dir string, s store.Store, keepDays uint32) *world {
 	return &world{
 		dir: dir, storage: s, changed: make(chan struct{}), running: map[uint64]*runningMember{},
-		settings: &kvdpb.ClusterSettings{BackupTarget: proto.String("file:///backup"), BackupKeepDays: &keepDays, BackupFormat: uncompressed},
-		states:   []state{{time.Now(), 1, map[string]*mvccpb.KeyValue{}, map[int64]int64{}, authstate.New(), &kvdpb.ArchiveConfig{}}},
-		moments:  []archive.Moment{{Revision: 1, Time: time.Now()}},
+		settings:     &kvdpb.ClusterSettings{BackupTarget: proto.String("file:///backup"), BackupKeepDays: &keepDays, BackupFormat: uncompressed},
+		states:       []state{{time.Now(), 1, map[string]*mvccpb.KeyValue{}, map[int64]int64{}, authstate.New(), &kvdpb.ArchiveConfig{}}},
+		pointsInTime: []archive.PointInTime{{Revision: 1, Time: time.Now()}},
 	}
 }
 
@@ -96,8 +96,9 @@ func (w *world) change(fn func(s *state)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s.since, s.keys, s.leases = time.Now(), maps.Clone(s.keys), maps.Clone(s.leases)
-	if fn(&s); s.revision > w.moments[len(w.moments)-1].Revision {
-		w.moments = append(w.moments, archive.Moment{Revision: s.revision, Time: s.since})
+	fn(&s)
+	if s.revision > w.pointsInTime[len(w.pointsInTime)-1].Revision {
+		w.pointsInTime = append(w.pointsInTime, archive.PointInTime{Revision: s.revision, Time: s.since})
 	}
 	w.states = append(w.states, s)
 	close(w.changed)
@@ -129,7 +130,8 @@ func (w *world) watch(ctx context.Context, from int64, fn func([]*mvccpb.Event, 
 		if from < oldest {
 			return ErrCompacted
 		}
-		if from += int64(len(events)); len(events) > 0 {
+		from += int64(len(events))
+		if len(events) > 0 {
 			if err := fn(events, from-1); err != nil {
 				return err
 			}
@@ -237,7 +239,7 @@ func (w *world) config(id uint64) Config {
 		Alive:   func(id uint64) bool { return w.member(id) != nil },
 		Conn: func(id uint64) (grpc.ClientConnInterface, error) {
 			if m := w.member(id); m != nil {
-				return testconn.Func(func(ctx context.Context, req any) (proto.Message, error) {
+				return testconn.ConnFunc(func(ctx context.Context, req any) (proto.Message, error) {
 					return m.Report(ctx, req.(*kvdpb.ArchiverReportRequest))
 				}), nil
 			}
@@ -246,11 +248,13 @@ func (w *world) config(id uint64) Config {
 		Current: func(context.Context) (int64, error) { return w.now().revision, nil },
 		Oldest:  func() int64 { return locked(w, func() int64 { return w.oldest }) },
 		Hash:    func(context.Context, int64) (uint32, error) { return 0, errors.ErrUnsupported },
-		Moments: func(first, last int64) []archive.Moment {
-			all := locked(w, func() []archive.Moment { return slices.Clone(w.moments) })
-			return slices.DeleteFunc(all, func(m archive.Moment) bool { return m.Revision < first || m.Revision > last })
+		PointsInTime: func(first, last int64) []archive.PointInTime {
+			all := locked(w, func() []archive.PointInTime { return slices.Clone(w.pointsInTime) })
+			return slices.DeleteFunc(all, func(m archive.PointInTime) bool { return m.Revision < first || m.Revision > last })
 		},
-		Newest: func() archive.Moment { return locked(w, func() archive.Moment { return w.moments[len(w.moments)-1] }) },
+		Newest: func() archive.PointInTime {
+			return locked(w, func() archive.PointInTime { return w.pointsInTime[len(w.pointsInTime)-1] })
+		},
 		Leases: func(context.Context) (all []lease.Info, _ error) {
 			for id, ttl := range w.now().leases {
 				all = append(all, lease.Info{ID: id, TTL: ttl})

@@ -206,7 +206,8 @@ func (a *Archiver) observeStandby(ctx context.Context) {
 	if a.settings().GetBackupTarget() != "" {
 		err = a.endTimeline(ctx)
 	}
-	if a.timelineEnded = err == nil; err != nil {
+	a.timelineEnded = err == nil
+	if err != nil {
 		a.log.Info("cannot begin a new timeline of the continuous backup for a migration; will retry", zap.Error(err))
 	}
 }

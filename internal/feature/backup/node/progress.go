@@ -51,13 +51,13 @@ type progress struct {
 	// conflict describes the timelines that ran at the same time, or is empty.
 	conflict string
 
-	// line names the backup's timeline, and newest is its newest base snapshot. windows are the
+	// timeline names the backup's timeline, and newest is its newest base snapshot. windows are the
 	// time ranges that can be restored, and gaps are the gaps in the backup. Archiver.listed
 	// computes these fields from the stored backup files.
-	line    string
-	newest  archive.Base
-	windows []archive.Window
-	gaps    []archive.GapError
+	timeline string
+	newest   archive.Base
+	windows  []archive.Window
+	gaps     []archive.GapError
 }
 
 // failures counts consecutive failures.
@@ -67,7 +67,8 @@ type failures struct {
 }
 
 func (f *failures) note(err error) {
-	if f.count, f.last = f.count+1, err; err == nil {
+	f.count, f.last = f.count+1, err
+	if err == nil {
 		f.count = 0
 	}
 }
@@ -97,7 +98,8 @@ func (a *Archiver) look() {
 func (a *Archiver) resumed(revision int64) {
 	inherited := time.Now().Add(-lagBehind(a.cfg.Newest(), a.until(revision)))
 	a.update(func(p *progress) {
-		if p.stored = revision; revision < p.backlog && inherited.Before(p.waiting) {
+		p.stored = revision
+		if revision < p.backlog && inherited.Before(p.waiting) {
 			p.waiting = inherited
 		}
 	})
@@ -130,7 +132,7 @@ func (a *Archiver) stored(l archive.Log) {
 
 // lagBehind returns the lag of a backup whose first unstored revision has the timestamp t. The
 // newest revision's timestamp guards against a local clock that is behind the sequencer's.
-func lagBehind(newest archive.Moment, t time.Time) time.Duration {
+func lagBehind(newest archive.PointInTime, t time.Time) time.Duration {
 	return max(newest.Time.Sub(t), time.Since(t), 0)
 }
 
@@ -146,7 +148,7 @@ func (a *Archiver) incident(text string) {
 func (a *Archiver) listed(usable func() *archive.Catalog) {
 	a.update(func(p *progress) {
 		c := usable()
-		p.line, p.windows, p.gaps, p.newest = c.Line.String(), c.Windows(), c.Gaps(), archive.Base{}
+		p.timeline, p.windows, p.gaps, p.newest = c.Timeline.String(), c.Windows(), c.Gaps(), archive.Base{}
 		if n := len(c.Bases); n > 0 {
 			p.newest = c.Bases[n-1]
 		}
@@ -216,7 +218,7 @@ func (a *Archiver) describe() *kvdpb.ArchiverReport {
 		p = &progress{} // ignore the progress of a job for a previous destination
 	}
 	r := &kvdpb.ArchiverReport{
-		Target: where.target, Writing: p.job != nil, Revision: p.stored, Line: p.line,
+		Target: where.target, Writing: p.job != nil, Revision: p.stored, Line: p.timeline,
 		Problem:  strings.Trim(p.problem()+"; "+p.conflict, "; "),
 		KeepDays: uint32(keep / (24 * time.Hour)), Included: a.turn.included, SnapshotPending: p.baseRequests > 0,
 	}

@@ -32,7 +32,7 @@ func (a *Archiver) Report(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 		}
 	}
 	if req.GetCheckTarget() == "" {
-		return a.answer(ctx, req), nil
+		return a.respond(ctx, req), nil
 	}
 	report := &kvdpb.ArchiverReport{Understood: true}
 	if err := a.checkTarget(ctx, req); err != nil {
@@ -41,7 +41,7 @@ func (a *Archiver) Report(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 	return report, nil
 }
 
-func (a *Archiver) answer(ctx context.Context, req *kvdpb.ArchiverReportRequest) *kvdpb.ArchiverReport {
+func (a *Archiver) respond(ctx context.Context, req *kvdpb.ArchiverReportRequest) *kvdpb.ArchiverReport {
 	a.mu.Lock()
 	j, stored := a.mu.job, a.mu.stored
 	a.mu.Unlock()
@@ -62,20 +62,22 @@ func (a *Archiver) answer(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 	return report
 }
 
-// askWriter sends req to the members one by one, in the order in which they would take over the
+// queryWriter sends req to the members one by one, in the order in which they would take over the
 // backup. It returns the report of the first member that is writing without an error. Failing that,
 // it returns the report of any member that is writing, or nil.
-func (a *Archiver) askWriter(ctx context.Context, timeout time.Duration, req *kvdpb.ArchiverReportRequest) (writer *kvdpb.ArchiverReport) {
+func (a *Archiver) queryWriter(ctx context.Context, timeout time.Duration, req *kvdpb.ArchiverReportRequest) (writer *kvdpb.ArchiverReport) {
 	for _, member := range order(a.cfg.View().Members, a.cfg.Sequencer()) {
 		var report *kvdpb.ArchiverReport
 		short, cancel := context.WithTimeout(ctx, timeout)
 		if member == a.cfg.Member {
-			report = a.answer(short, req)
+			report = a.respond(short, req)
 		} else if a.cfg.Alive(member) {
-			report, _ = a.turn.ask(short, member, req) // ignore the error: an unresponsive member is assumed not to be the backup writer
+			report, _ = a.turn.query(short, member, req) // ignore the error: an unresponsive member is assumed not to be the backup writer
 		}
-		if cancel(); report.GetWriting() {
-			if writer = report; report.Error == "" {
+		cancel()
+		if report.GetWriting() {
+			writer = report
+			if report.Error == "" {
 				break
 			}
 		}
@@ -99,7 +101,7 @@ func (a *Archiver) AwaitStored(ctx context.Context, revision int64) (failure err
 
 func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 	for a.destination().target != "" {
-		writer := a.askWriter(ctx, flushTimeout+askTimeout, &kvdpb.ArchiverReportRequest{FlushRevision: revision})
+		writer := a.queryWriter(ctx, flushTimeout+queryTimeout, &kvdpb.ArchiverReportRequest{FlushRevision: revision})
 		switch {
 		case writer.GetRevision() >= revision:
 			// Record in the cluster state that the revision is stored. The writer itself would do
@@ -137,7 +139,7 @@ func (a *Archiver) announceLeases(ctx context.Context) {
 		case <-a.leaseNews:
 		}
 		if a.destination().target != "" {
-			a.askWriter(ctx, askTimeout, &kvdpb.ArchiverReportRequest{LeasesChanged: true})
+			a.queryWriter(ctx, queryTimeout, &kvdpb.ArchiverReportRequest{LeasesChanged: true})
 		}
 		timeutil.Sleep(ctx, requestPause)
 	}
@@ -160,7 +162,7 @@ func (a *Archiver) checkTarget(ctx context.Context, req *kvdpb.ArchiverReportReq
 		if id == 0 {
 			id = v.ClusterID
 		}
-		own, err := archive.LinesOf(ctx, s, id)
+		own, err := archive.TimelinesOf(ctx, s, id)
 		if err != nil {
 			return err
 		}

@@ -85,7 +85,7 @@ func TestRequestedFlushWaitsForSlowUploads(t *testing.T) {
 		runWith(t, f.config(slowUploads{&storetest.Memory{}}), func(a *Archiver) {
 			time.Sleep(time.Minute)
 			f.write(1)
-			require.True(t, a.answer(t.Context(), &kvdpb.ArchiverReportRequest{Flush: true}).Flushed)
+			require.True(t, a.respond(t.Context(), &kvdpb.ArchiverReportRequest{Flush: true}).Flushed)
 		})
 	})
 }

@@ -25,7 +25,7 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if err != nil {
 		return nil, fmt.Errorf("get the cluster's backup id: %w", err)
 	}
-	lines, err := archive.LinesOf(ctx, s, id)
+	lines, err := archive.TimelinesOf(ctx, s, id)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if err != nil {
 		return nil, fmt.Errorf("get the backup's progress from the cluster: %w", err)
 	}
-	c, err := a.chooseLine(ctx, id, lines, most)
+	c, err := a.chooseTimeline(ctx, id, lines, most)
 	if err != nil {
 		return nil, fmt.Errorf("note the backup's timeline: %w", err)
 	}
@@ -51,15 +51,15 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if logged := lastLogged(c); logged+1 < oldest {
 		// The previous writer may have stored more files since the listing, which allowed the
 		// cluster to discard their history. Only a listing that is newer than oldest proves a gap.
-		newer, err := archive.LinesOf(ctx, s, id)
+		newer, err := archive.TimelinesOf(ctx, s, id)
 		if err != nil {
 			return nil, err
 		}
-		if lastLogged(catalogOf(newer, c.Line)) > logged {
+		if lastLogged(catalogOf(newer, c.Timeline)) > logged {
 			return a.resume(ctx, j, s)
 		}
 	}
-	w := &writer{a: a, job: j, store: s, line: c.Line, token: 1 + rand.Uint32N(archive.MergedRun-1), from: current + 1}
+	w := &writer{a: a, job: j, store: s, timeline: c.Timeline, token: 1 + rand.Uint32N(archive.MergedRun-1), from: current + 1}
 	w.resumeAfter(c, oldest)
 	if w.resumedAt = c.Latest(); w.resumedAt.IsZero() {
 		w.resumedAt = time.Now()
@@ -68,11 +68,13 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if err := w.loadMarkers(ctx); err != nil {
 		a.log.Info("cannot list the files of the continuous backup that are known to be corrupt", zap.Error(err))
 	}
-	w.compareLines(lines)
-	if w.surveyNews = make(chan struct{}, 1); slices.ContainsFunc(lines, func(other *archive.Catalog) bool { return other != c }) {
+	w.compareTimelines(lines)
+	w.surveyNews = make(chan struct{}, 1)
+	if slices.ContainsFunc(lines, func(other *archive.Catalog) bool { return other != c }) {
 		w.surveyNews <- struct{}{}
 	}
-	if w.marker = timelines.WriterOf(c); timelines.Empty(c) {
+	w.marker = timelines.WriterOf(c)
+	if timelines.Empty(c) {
 		w.marker.AfterMs = cmp.Or(w.marker.AfterMs, timelines.EndMs(lines))
 		if len(c.Markers) == 0 {
 			w.marker.Inherited = most
@@ -92,7 +94,7 @@ func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog
 	if slices.ContainsFunc(own, func(c *archive.Catalog) bool { return len(c.Bases) > 0 }) {
 		return false
 	}
-	others, _ := archive.Lines(ctx, s) // another cluster's unreadable files must not stop this backup
+	others, _ := archive.Timelines(ctx, s) // another cluster's unreadable files must not stop this backup
 	return slices.ContainsFunc(others, func(c *archive.Catalog) bool { return len(c.Bases) > 0 && c.Bases[len(c.Bases)-1].Sealed })
 }
 
@@ -129,45 +131,45 @@ func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
 	return noted.GetId(), err
 }
 
-// chooseLine returns the backup timeline to write to. That is the timeline that the cluster state
+// chooseTimeline returns the backup timeline to write to. That is the timeline that the cluster state
 // names, or else the newest timeline in the storage.
 //
 // The parameter most is the highest revision that the cluster has recorded for its backup. If the
-// chosen timeline has higher revisions, this cluster never wrote them, so chooseLine starts a new
+// chosen timeline has higher revisions, this cluster never wrote them, so chooseTimeline starts a new
 // timeline instead. It does the same if another cluster has marked the timeline.
-func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
+func (a *Archiver) chooseTimeline(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
 	noted, err := a.recorded(ctx)
 	if err != nil {
 		return nil, err
 	}
 	newest := 0
 	if n := len(lines); n > 0 {
-		newest = lines[n-1].Line.Number
+		newest = lines[n-1].Timeline.Number
 	}
 	number := newest
 	if noted.GetLines() > 0 {
 		number = int(noted.Lines) - 1
 	}
-	c := catalogOf(lines, archive.Line{Cluster: id, Number: number})
+	c := catalogOf(lines, archive.Timeline{Cluster: id, Number: number})
 	if last := c.Last(); last > most || a.foreign(c.Markers, noted.GetStartedMs()) {
-		c = &archive.Catalog{Line: archive.Line{Cluster: id, Number: max(newest, number) + 1}}
+		c = &archive.Catalog{Timeline: archive.Timeline{Cluster: id, Number: max(newest, number) + 1}}
 		a.log.Warn("the backup has files that this cluster never wrote, as after a restart from an older disk image "+
 			"or with --force-new-cluster; starting a new timeline",
-			zap.Stringer("line", c.Line), zap.Int64("stored", last), zap.Int64("known", most))
+			zap.Stringer("line", c.Timeline), zap.Int64("stored", last), zap.Int64("known", most))
 	}
-	if int(noted.Lines) != c.Line.Number+1 {
-		_, err = a.cfg.Record(ctx, &kvdpb.NoteBackup{Lines: uint32(c.Line.Number + 1)})
+	if int(noted.Lines) != c.Timeline.Number+1 {
+		_, err = a.cfg.Record(ctx, &kvdpb.NoteBackup{Lines: uint32(c.Timeline.Number + 1)})
 	}
 	return c, err
 }
 
-func catalogOf(lines []*archive.Catalog, line archive.Line) *archive.Catalog {
+func catalogOf(lines []*archive.Catalog, line archive.Timeline) *archive.Catalog {
 	for _, c := range lines {
-		if c.Line == line {
+		if c.Timeline == line {
 			return c
 		}
 	}
-	return &archive.Catalog{Line: line}
+	return &archive.Catalog{Timeline: line}
 }
 
 // lastLogged returns the last revision in the log files of c, or 0 if there are none.

@@ -56,13 +56,15 @@ func TestNewWriterLeavesNoGapIfItsPredecessorStoresFilesAfterTheListing(t *testi
 // revision. The later file must get a later time, or a reader could mistake the older
 // configuration, and its keys, for the newest.
 func TestFileTimestampsKeepIncreasingAfterBackupResumes(t *testing.T) {
-	next := archive.Moment{Revision: 3, Time: time.UnixMilli(5000).UTC()}
+	next := archive.PointInTime{Revision: 3, Time: time.UnixMilli(5000).UTC()}
 	previous := archive.Log{From: 3, To: 2, Time: next.Time.Add(time.Millisecond), Run: 1}
 	a := New(Config{
 		Configuration: func() *kvdpb.ArchiveConfig { return &kvdpb.ArchiveConfig{} },
 		View:          func() *clusterstate.View { return &clusterstate.View{} },
-		Newest:        func() archive.Moment { return next },
-		Moments:       func(first, last int64) []archive.Moment { return []archive.Moment{next}[:min(last-first+1, 1)] },
+		Newest:        func() archive.PointInTime { return next },
+		PointsInTime: func(first, last int64) []archive.PointInTime {
+			return []archive.PointInTime{next}[:min(last-first+1, 1)]
+		},
 	})
 	w := &writer{a: a, job: &job{}, token: 2, upto: 2}
 	w.resumeAfter(&archive.Catalog{Logs: []archive.Log{previous, {From: 3, To: 2, Time: next.Time, Run: 1}}}, 0)

@@ -61,7 +61,8 @@ func (w *writer) maintain(ctx context.Context) error {
 			break
 		}
 		w.saveMarkers(ctx)
-		if w.a.maintained(err); err != nil {
+		w.a.maintained(err)
+		if err != nil {
 			w.a.log.Warn("maintenance of the continuous backup failed; will retry", zap.Error(err))
 		}
 	}
@@ -83,9 +84,9 @@ func (w *writer) tidy(ctx context.Context, lines []*archive.Catalog, replaced ma
 
 func (w *writer) merge(ctx context.Context, now time.Time) error {
 	for _, group := range w.job.usable().Mergeable(now.Add(-mergeAfter).Truncate(time.Hour)) {
-		merged, err := archive.Merge(ctx, w.store, w.line, group, archive.MergedRun)
+		merged, err := archive.Merge(ctx, w.store, w.timeline, group, archive.MergedRun)
 		if bad := (*archive.FileError)(nil); errors.As(err, &bad) {
-			if errors.Is(err, archive.ErrDamaged) {
+			if errors.Is(err, archive.ErrCorrupt) {
 				w.foundCorrupt(bad.Name, bad)
 			}
 			return nil // the next call groups the files without the bad file
@@ -109,7 +110,7 @@ func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[ar
 		if !seen {
 			since[l] = now
 		} else if now.Sub(first) >= removeAfter && err == nil {
-			if err = w.store.Remove(ctx, w.line.Prefix()+l.Name()); err != nil {
+			if err = w.store.Remove(ctx, w.timeline.Prefix()+l.Name()); err != nil {
 				err = fmt.Errorf("remove a merged file: %w", err)
 			}
 		}
@@ -123,8 +124,8 @@ func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[ar
 func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.Time) (err error) {
 	keep := clusterstate.BackupKeep(w.a.settings())
 	since, least := now.Add(-keep-pruneAfter), int(keep/baseEvery)
-	tree, own := timelines.New(lines), catalogOf(lines, w.line)
-	err = w.removeExpired(ctx, w.line.Prefix(), own.ObsoleteAvoiding(w.job.isCorrupt, since, least))
+	tree, own := timelines.New(lines), catalogOf(lines, w.timeline)
+	err = w.removeExpired(ctx, w.timeline.Prefix(), own.ObsoleteAvoiding(w.job.isCorrupt, since, least))
 	if len(tree.Conflict()) > 0 {
 		return err
 	}
@@ -141,10 +142,10 @@ func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.T
 		if superseded {
 			names = c.Files()
 		}
-		err = cmp.Or(err, w.removeExpired(ctx, c.Line.Prefix(), names))
+		err = cmp.Or(err, w.removeExpired(ctx, c.Timeline.Prefix(), names))
 		// The markers link a timeline to its parent, so they stay as long as the parent does.
 		if oldest = oldest && superseded && err == nil; oldest {
-			err = w.removeExpired(ctx, c.Line.Prefix(), c.Markers)
+			err = w.removeExpired(ctx, c.Timeline.Prefix(), c.Markers)
 		}
 	}
 	if now.Sub(w.tenantsPruned).Abs() < tenantsEvery {
@@ -175,11 +176,11 @@ func (w *writer) pruneFormerTenants(
 			}
 		}
 	}
-	former, err := archive.FormerTenants(ctx, w.store, w.line.Cluster, w.a.cfg.Configuration().GetTenants())
+	former, err := archive.FormerTenants(ctx, w.store, w.timeline.Cluster, w.a.cfg.Configuration().GetTenants())
 	for dir, lines := range former {
 		for _, c := range lines {
 			if expired(c, since) {
-				err = cmp.Or(err, w.removeExpired(ctx, dir+"/"+c.Line.Prefix(), slices.Concat(c.Files(), c.Markers)))
+				err = cmp.Or(err, w.removeExpired(ctx, dir+"/"+c.Timeline.Prefix(), slices.Concat(c.Files(), c.Markers)))
 			}
 		}
 	}

@@ -68,7 +68,8 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 	}
 	holders := map[uint32]*kvdpb.Tenant{}
 	for _, t := range v.Tenants() {
-		if holders[t.Port] = t; t.State == kvdpb.Tenant_SERVING {
+		holders[t.Port] = t
+		if t.State == kvdpb.Tenant_SERVING {
 			record := b.recordOf(t)
 			record.BehindHostAuth = v.BehindHostAuth(t)
 			config.Tenants = append(config.Tenants, record)

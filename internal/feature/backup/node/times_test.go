@@ -24,7 +24,7 @@ func TestLogFileWaitsForTheTimestampsOfItsRevisions(t *testing.T) {
 			written := time.Now()
 			f.change(func() { f.revision++ })
 			time.Sleep(fileAfter + 2*time.Second)
-			f.change(func() { f.moments = append(f.moments, archive.Moment{Revision: 2, Time: written}) })
+			f.change(func() { f.pointsInTime = append(f.pointsInTime, archive.PointInTime{Revision: 2, Time: written}) })
 			time.Sleep(10 * time.Second)
 
 			revision, err := catalogs(t, s)[0].At(t.Context(), archive.Place{Store: s}, written.Add(time.Second))

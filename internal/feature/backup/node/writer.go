@@ -39,11 +39,11 @@ const (
 // writer writes the log files and base snapshots of one timeline. It lasts for one session: from
 // opening the backup storage until a failure or the end of the job.
 type writer struct {
-	a     *Archiver
-	job   *job
-	store store.Store
-	line  archive.Line
-	token uint32
+	a        *Archiver
+	job      *job
+	store    store.Store
+	timeline archive.Timeline
+	token    uint32
 	// to holds the public keys that files are encrypted to, or is nil without encryption.
 	to *seal.Recipients
 	// from is the first revision that is not stored, and upto the last one that the watch has
@@ -60,8 +60,8 @@ type writer struct {
 	// checkedCopies is when checkCopies last ran, and otherMarkers is what it found.
 	checkedCopies time.Time
 	otherMarkers  []string
-	// nextLine is the number that a copy of the cluster would give its timeline.
-	nextLine atomic.Int64
+	// nextTimeline is the number that a copy of the cluster would give its timeline.
+	nextTimeline atomic.Int64
 	// surveyNews is signaled when another timeline may be changing.
 	surveyNews chan struct{}
 
@@ -111,7 +111,7 @@ func (w *writer) run(ctx context.Context) error {
 	if _, err := w.a.note(ctx, w.upto, 0); err != nil {
 		return fmt.Errorf("note the backup's position: %w", err)
 	}
-	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.line), zap.Int64("from", w.from))
+	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.timeline), zap.Int64("from", w.from))
 	w.a.resumed(w.upto)
 	if err := w.mark(ctx, timelines.Writers(w.job.catalog().Markers)); err != nil {
 		return err
@@ -260,7 +260,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 	if err := w.noteProgress(ctx, f.log); err != nil {
 		return err
 	}
-	if err := w.put(ctx, w.line.Prefix()+f.log.Name(), f.content); err != nil {
+	if err := w.put(ctx, w.timeline.Prefix()+f.log.Name(), f.content); err != nil {
 		return err
 	}
 	w.record(func(v *inventory) {
@@ -272,7 +272,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 	w.a.stored(f.log)
 	w.storedOwn(f.log)
 	if w.heartbeat {
-		if err := w.store.Remove(ctx, w.line.Prefix()+w.last.Name()); err != nil {
+		if err := w.store.Remove(ctx, w.timeline.Prefix()+w.last.Name()); err != nil {
 			w.a.log.Info("cannot remove a replaced file of the continuous backup", zap.Error(err))
 		}
 	}
@@ -309,7 +309,7 @@ func (w *writer) noteProgress(ctx context.Context, l archive.Log) error {
 // put stores a file, retrying with backoff for up to putTimeout.
 func (w *writer) put(ctx context.Context, name string, content []byte) error {
 	began := time.Now()
-	for delay := backoff.New(retryFirst, retryMax); ; {
+	for delay := backoff.NewBackoff(retryFirst, retryMax); ; {
 		err := w.store.Put(ctx, name, bytes.NewReader(content), int64(len(content)))
 		if err == nil {
 			return nil

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// askEvery is how often a member checks whether a member that precedes it in the takeover order
+	// queryEvery is how often a member checks whether a member that precedes it in the takeover order
 	// (see order) is writing the backup.
-	askEvery = 5 * time.Second
-	// askTimeout limits one request to another member's archiver.
-	askTimeout = time.Second
+	queryEvery = 5 * time.Second
+	// queryTimeout limits one request to another member's archiver.
+	queryTimeout = time.Second
 	// stuckSeconds is how far the backup's writer may lag, in seconds, before the next member takes
 	// over.
 	stuckSeconds = 60
@@ -32,7 +32,7 @@ type turn struct {
 }
 
 func (t *turn) mine(ctx context.Context) bool {
-	if now := time.Now(); t.last.IsZero() || now.Sub(t.last) >= askEvery {
+	if now := time.Now(); t.last.IsZero() || now.Sub(t.last) >= queryEvery {
 		t.is, t.last = t.look(ctx), now
 	}
 	return t.is
@@ -76,9 +76,9 @@ func order(members []*kvdpb.Member, sequencer uint64) []uint64 {
 
 // writes reports whether a member is writing the backup and making progress.
 func (t *turn) writes(ctx context.Context, member uint64) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	report, err := t.ask(ctx, member, &kvdpb.ArchiverReportRequest{})
+	report, err := t.query(ctx, member, &kvdpb.ArchiverReportRequest{})
 	// Releases below level 11 include tenants only if backup-tenants is set to on.
 	if t.included && report.GetTarget() == "" && t.cfg.View().Level() < version.Level11 {
 		return false
@@ -88,8 +88,8 @@ func (t *turn) writes(ctx context.Context, member uint64) bool {
 	return err == nil && (report.BehindSeconds < stuckSeconds || time.Since(time.UnixMilli(report.StoredMs)).Abs() < stuckSeconds*time.Second)
 }
 
-// ask sends a request to another member's archiver of the same backup.
-func (t *turn) ask(ctx context.Context, member uint64, req *kvdpb.ArchiverReportRequest) (*kvdpb.ArchiverReport, error) {
+// query sends a request to another member's archiver of the same backup.
+func (t *turn) query(ctx context.Context, member uint64, req *kvdpb.ArchiverReportRequest) (*kvdpb.ArchiverReport, error) {
 	conn, err := t.cfg.Conn(member)
 	if err != nil {
 		return nil, err

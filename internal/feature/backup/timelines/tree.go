@@ -15,8 +15,8 @@ const clockSkew = 2 * time.Second
 // Tree holds the timelines of one backup ID. Its methods take the catalogs that it was built from,
 // and return catalogs in the order of their numbers.
 type Tree struct {
-	lines []*archive.Catalog
-	nodes map[*archive.Catalog]node
+	timelines []*archive.Catalog
+	nodes     map[*archive.Catalog]node
 }
 
 type node struct {
@@ -27,8 +27,8 @@ type node struct {
 // New relates the timelines of one backup ID.
 func New(lines []*archive.Catalog) *Tree {
 	t := &Tree{slices.Clone(lines), map[*archive.Catalog]node{}}
-	slices.SortFunc(t.lines, func(a, b *archive.Catalog) int { return cmp.Compare(a.Line.Number, b.Line.Number) })
-	for i, c := range t.lines {
+	slices.SortFunc(t.timelines, func(a, b *archive.Catalog) int { return cmp.Compare(a.Timeline.Number, b.Timeline.Number) })
+	for i, c := range t.timelines {
 		w := WriterOf(c)
 		n := node{beginMs: w.AfterMs, endMs: c.Latest().UnixMilli()}
 		if n.beginMs == 0 {
@@ -38,10 +38,10 @@ func New(lines []*archive.Catalog) *Tree {
 			}
 			n.beginMs = began.Add(clockSkew).UnixMilli()
 		}
-		for _, earlier := range t.lines[:i] {
+		for _, earlier := range t.timelines[:i] {
 			// If no parent is recorded, assume the timeline that was the last to end.
 			end := t.nodes[earlier].endMs
-			if earlier.Line.Number+1 == w.Parent || w.Parent == 0 && end <= n.beginMs && (n.parent == nil || end >= t.nodes[n.parent].endMs) {
+			if earlier.Timeline.Number+1 == w.Parent || w.Parent == 0 && end <= n.beginMs && (n.parent == nil || end >= t.nodes[n.parent].endMs) {
 				n.parent = earlier
 			}
 		}
@@ -65,7 +65,7 @@ func EndMs(lines []*archive.Catalog) (end int64) {
 func Names(lines []*archive.Catalog) string {
 	var names []string
 	for _, c := range lines {
-		names = append(names, c.Line.String())
+		names = append(names, c.Timeline.String())
 	}
 	return strings.Join(names, ", ")
 }
@@ -74,11 +74,11 @@ func Names(lines []*archive.Catalog) string {
 func IsLater(name string) bool { return name != "" && !strings.HasSuffix(name, "-0000") }
 
 // All returns every timeline.
-func (t *Tree) All() []*archive.Catalog { return slices.Clone(t.lines) }
+func (t *Tree) All() []*archive.Catalog { return slices.Clone(t.timelines) }
 
 // Concurrent reports whether the older of two timelines was still written after the newer began.
 func (t *Tree) Concurrent(a, b *archive.Catalog) bool {
-	if a.Line.Number > b.Line.Number {
+	if a.Timeline.Number > b.Timeline.Number {
 		a, b = b, a
 	}
 	return a != b && !Empty(b) && t.nodes[a].endMs > t.nodes[b].beginMs
@@ -119,9 +119,9 @@ func (t *Tree) Lineage(c *archive.Catalog) (all []*archive.Catalog) {
 func (t *Tree) Succession(c *archive.Catalog) []*archive.Catalog {
 	all := []*archive.Catalog{c}
 	chosen, p := t.lastPreference()
-	for _, next := range t.lines {
+	for _, next := range t.timelines {
 		parent := t.nodes[next].parent
-		if ruledOut := parent == chosen && next.Line.Number <= p.newest; !ruledOut && slices.Contains(all, parent) && !t.Concurrent(parent, next) {
+		if ruledOut := parent == chosen && next.Timeline.Number <= p.newest; !ruledOut && slices.Contains(all, parent) && !t.Concurrent(parent, next) {
 			all = append(all, next)
 		}
 	}
@@ -139,7 +139,7 @@ func (t *Tree) Preferred() *archive.Catalog {
 }
 
 func (t *Tree) lastPreference() (chosen *archive.Catalog, last preference) {
-	for _, c := range t.lines {
+	for _, c := range t.timelines {
 		for _, name := range c.Markers {
 			if p, ok := parsePreference(name); ok && p.serial > last.serial {
 				chosen, last = c, p
@@ -156,7 +156,7 @@ func (t *Tree) othersEndMs(own ...*archive.Catalog) int64 {
 // Preference returns the path of the marker that makes c the preferred timeline.
 func (t *Tree) Preference(c *archive.Catalog) string {
 	_, last := t.lastPreference()
-	return c.Line.Prefix() + preference{last.serial + 1, t.lines[len(t.lines)-1].Line.Number, t.othersEndMs(c)}.name()
+	return c.Timeline.Prefix() + preference{last.serial + 1, t.timelines[len(t.timelines)-1].Timeline.Number, t.othersEndMs(c)}.name()
 }
 
 // Conflict returns the timelines that ran at the same time, unless one timeline is preferred.
@@ -164,7 +164,7 @@ func (t *Tree) Conflict() []*archive.Catalog {
 	if t.Preferred() != nil {
 		return nil
 	}
-	return t.Overlapping(t.lines)
+	return t.Overlapping(t.timelines)
 }
 
 // Unconfirmed returns the timelines around the branches that the operator has yet to confirm: the
@@ -188,7 +188,7 @@ func (t *Tree) Unconfirmed() []*archive.Catalog {
 // tenant, the incarnation of its host cluster counts.
 func Branches(earlier, next *archive.Catalog) bool {
 	a, b := WriterOf(earlier), WriterOf(next)
-	if b.Parent == earlier.Line.Number+1 && b.Inherited != 0 && b.Inherited < earlier.Last() {
+	if b.Parent == earlier.Timeline.Number+1 && b.Inherited != 0 && b.Inherited < earlier.Last() {
 		return true
 	}
 	if a.Host != 0 || b.Host != 0 {
@@ -210,7 +210,7 @@ func (t *Tree) Default() []*archive.Catalog {
 // incarnation of the host cluster that wrote a timeline of t, but none of those in own.
 func (t *Tree) ForeignHost(own []*archive.Catalog) func(tenant *archive.Catalog) bool {
 	foreign := map[uint64]bool{}
-	for _, c := range t.lines {
+	for _, c := range t.timelines {
 		foreign[WriterOf(c).Incarnation] = true
 	}
 	for _, c := range own {
@@ -232,7 +232,7 @@ func SameIncarnation(a, b *archive.Catalog) bool {
 
 // Twins returns the twins of c.
 func (t *Tree) Twins(c *archive.Catalog) (found []*archive.Catalog) {
-	for _, other := range t.lines {
+	for _, other := range t.timelines {
 		if t.Concurrent(c, other) && (SameIncarnation(c, other) || min(WriterOf(c).Incarnation, WriterOf(other).Incarnation) == 0) {
 			found = append(found, other)
 		}
@@ -242,10 +242,10 @@ func (t *Tree) Twins(c *archive.Catalog) (found []*archive.Catalog) {
 
 // TwinsRan reports whether two twins were both running within margin of the given time.
 func (t *Tree) TwinsRan(at time.Time, margin time.Duration) bool {
-	for _, c := range t.lines {
+	for _, c := range t.timelines {
 		for _, twin := range t.Twins(c) {
 			newer, older := t.nodes[c], t.nodes[twin]
-			if c.Line.Number > twin.Line.Number && at.Add(margin).UnixMilli() >= newer.beginMs &&
+			if c.Timeline.Number > twin.Timeline.Number && at.Add(margin).UnixMilli() >= newer.beginMs &&
 				at.Add(-margin).UnixMilli() <= min(newer.endMs, older.endMs) {
 				return true
 			}

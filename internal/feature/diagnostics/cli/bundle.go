@@ -58,7 +58,7 @@ Exit codes: 0 saved, 1 saved without the cluster status, 2 no endpoint responded
 				path = args[0]
 			}
 			if err := b.check(path); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			var err error
 			if b.query, err = healthcli.NewStatusQuery(cmd, global); err != nil {
@@ -123,7 +123,7 @@ func (b *bundle) save(cmd *cobra.Command, path string) error {
 	b.files, b.missing = map[string][]byte{}, map[string]string{}
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
-	if err := reach.Any(ctx, b.query.Config, b.query.Timeout); err != nil {
+	if err := reach.ReachAny(ctx, b.query.Config, b.query.Timeout); err != nil {
 		return err
 	}
 	if err := b.query.OneCluster(ctx); err != nil {
@@ -139,7 +139,7 @@ func (b *bundle) save(cmd *cobra.Command, path string) error {
 		now.UTC().Format(time.RFC3339), version.Version, b.keyNames, missing.String())
 	content, err := zipFiles(b.files, now)
 	if err == nil {
-		err = durable.WriteFile(path, content)
+		err = durable.WriteAtomically(path, content)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot write %s: %w", path, err)

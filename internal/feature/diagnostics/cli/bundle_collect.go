@@ -106,7 +106,7 @@ func (b *bundle) connectAll(ctx context.Context) []*bundleSource {
 func (b *bundle) connect(ctx context.Context, endpoint string) (*bundleSource, error) {
 	config := b.query.Config
 	config.Endpoints, config.Context, config.DialTimeout = []string{endpoint}, ctx, max(config.DialTimeout, b.query.Timeout)
-	if err := reach.Each(ctx, config, b.query.Timeout)[0]; err != nil {
+	if err := reach.ReachEach(ctx, config, b.query.Timeout)[0]; err != nil {
 		return nil, err
 	}
 	s := &bundleSource{endpoint: endpoint, dir: "endpoints/" + safeFileName(b.redactText(endpoint)) + "/"}

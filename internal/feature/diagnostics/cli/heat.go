@@ -55,15 +55,15 @@ message of kvd's API.`,
 		GroupID: cli.GroupID,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since < time.Minute || since > maxSince {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--since is %s: it must be between 1m and %s", since, maxSince))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--since is %s: it must be between 1m and %s", since, maxSince))
 			}
 			if ago < 0 || ago > maxSince {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--ago is %s: it must be between 0 and %s", ago, maxSince))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--ago is %s: it must be between 0 and %s", ago, maxSince))
 			}
 			if which != "all" && which != "reads" && which != "writes" {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--show is %q: it must be all, reads or writes", which))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--show is %q: it must be all, reads or writes", which))
 			}
-			prefix, err := parse.Prefix(args)
+			prefix, err := parse.ParsePrefix(args)
 			if err != nil {
 				return err
 			}
@@ -130,7 +130,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 	}
 	var out strings.Builder
 	for i, row := range resp.Rows {
-		key := output.Bound(row.Start, false, "start")
+		key := output.FormatBound(row.Start, false, "start")
 		if i > 0 && isOneKey(resp.Rows[i-1]) && !isOneKey(row) {
 			key = "  (following keys)"
 		}
@@ -152,7 +152,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 	if most == 0 {
 		out.WriteString("No requests were recorded.\n")
 	} else {
-		fmt.Fprintf(&out, "%c is up to %s requests per second.\n", shades[len(shades)-1], output.Rate(most))
+		fmt.Fprintf(&out, "%c is up to %s requests per second.\n", shades[len(shades)-1], output.FormatRate(most))
 	}
 	if observed := time.Duration(resp.ObservedSeconds) * time.Second; observed < since+ago {
 		fmt.Fprintf(&out, "Members have only recorded the last %s; there is no earlier data.\n", observed)
@@ -163,7 +163,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 		columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 		fmt.Fprintln(columns, "READS/S\tWRITES/S\tCLIENT")
 		for _, c := range resp.Clients {
-			reads, writes := output.Traffic(c.Traffic)
+			reads, writes := output.FormatTraffic(c.Traffic)
 			fmt.Fprintf(columns, "%s\t%s\t%s\n", reads, writes, caller(c.User, c.Address))
 		}
 		_ = columns.Flush() // writing to a strings.Builder cannot fail
@@ -199,7 +199,7 @@ func showHotKeys(out *strings.Builder, resp *kvdpb.HeatResponse, rate func(*kvdp
 	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "REQUESTS\tPEAK/S\tHOT KEY")
 	for _, key := range hot {
-		fmt.Fprintf(columns, "%.0f\t%s\t%s\n", key.sum*resp.ColumnSeconds, output.Rate(key.peak), output.Key(key.name))
+		fmt.Fprintf(columns, "%.0f\t%s\t%s\n", key.sum*resp.ColumnSeconds, output.FormatRate(key.peak), output.FormatKey(key.name))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 }

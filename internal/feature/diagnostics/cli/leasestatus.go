@@ -66,7 +66,7 @@ func showLeases(w io.Writer, resp *kvdpb.LeasesResponse) error {
 	for _, l := range resp.Leases {
 		var keys []string
 		for _, key := range l.Keys[:min(len(l.Keys), shownKeys)] {
-			keys = append(keys, output.Key(key))
+			keys = append(keys, output.FormatKey(key))
 		}
 		if more := l.KeyCount - int64(len(keys)); more > 0 {
 			keys = append(keys, fmt.Sprintf("(%d more)", more))
@@ -75,7 +75,7 @@ func showLeases(w io.Writer, resp *kvdpb.LeasesResponse) error {
 		fmt.Fprintf(columns, "%016x\t%s\t%s\t%s\n", l.Id, left, time.Duration(l.TtlSeconds)*time.Second, strings.Join(keys, ", "))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
-	fmt.Fprintf(&out, "%d of %s\n", len(resp.Leases), output.Count(resp.Total, "lease"))
+	fmt.Fprintf(&out, "%d of %s\n", len(resp.Leases), output.FormatCount(resp.Total, "lease"))
 	_, err := io.WriteString(w, out.String())
 	return err
 }

@@ -107,7 +107,7 @@ func showSlow(w io.Writer, resp *kvdpb.RequestsResponse) error {
 	for _, s := range resp.Slowest {
 		key, owner := "", ""
 		if len(s.Key) > 0 {
-			key = output.Key(s.Key)
+			key = output.FormatKey(s.Key)
 		}
 		if len(s.RangeEnd) > 0 {
 			key += " …"
@@ -143,15 +143,15 @@ func showWatches(w io.Writer, resp *kvdpb.WatchesResponse) error {
 	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "BEHIND\tSTATE\tQUEUED\tKEY\tCLIENT\tMEMBER\tOPEN")
 	for _, one := range resp.Watches {
-		key := output.Key(one.Key)
+		key := output.FormatKey(one.Key)
 		if len(one.RangeEnd) > 0 {
 			key += " …"
 		}
 		state := cmp.Or(phaseNames[one.Phase], "?")
-		fmt.Fprintf(columns, "%d\t%s\t%s\t%s\t%s\t%s\t%s\n", one.Behind, state, output.Size(one.QueuedBytes), key, caller(one.User, one.Client),
+		fmt.Fprintf(columns, "%d\t%s\t%s\t%s\t%s\t%s\t%s\n", one.Behind, state, output.FormatSize(one.QueuedBytes), key, caller(one.User, one.Client),
 			output.MemberName(one.MemberName, one.MemberId), time.Duration(one.Seconds*float64(time.Second)).Round(time.Second))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
-	fmt.Fprintf(&out, "%d of %s\n", len(resp.Watches), output.Count(resp.Total, "watch"))
+	fmt.Fprintf(&out, "%d of %s\n", len(resp.Watches), output.FormatCount(resp.Total, "watch"))
 	return output.WriteReport(w, &out, resp.Silent)
 }

@@ -42,7 +42,7 @@ message of kvd's API.`,
 			if err := parse.CheckLimit(limit); err != nil {
 				return err
 			}
-			prefix, err := parse.Prefix(args)
+			prefix, err := parse.ParsePrefix(args)
 			if err != nil {
 				return err
 			}
@@ -72,24 +72,24 @@ func showSpace(w io.Writer, resp *kvdpb.SpaceResponse) error {
 		fmt.Fprintf(columns, "SHARE\tKEYS\tLIVE\tHISTORY\t%s\n", title)
 		for _, u := range uses {
 			share := 100 * float64(u.LiveBytes+u.HistoryBytes) / float64(max(resp.Total.GetLiveBytes()+resp.Total.GetHistoryBytes(), 1))
-			fmt.Fprintf(columns, "%.0f%%\t%d\t%s\t%s\t%s\n", share, u.Keys, output.Size(u.LiveBytes), output.Size(u.HistoryBytes), name(u))
+			fmt.Fprintf(columns, "%.0f%%\t%d\t%s\t%s\t%s\n", share, u.Keys, output.FormatSize(u.LiveBytes), output.FormatSize(u.HistoryBytes), name(u))
 		}
 		_ = columns.Flush() // writing to a strings.Builder cannot fail
 		out.WriteString("\n")
 	}
-	table("PREFIX", resp.Prefixes, func(u *kvdpb.SpaceUse) string { return output.Key(u.Prefix) })
+	table("PREFIX", resp.Prefixes, func(u *kvdpb.SpaceUse) string { return output.FormatKey(u.Prefix) })
 	table("KIND", resp.Kinds, func(u *kvdpb.SpaceUse) string { return output.OneLine(u.Kind) })
-	fmt.Fprintf(&out, "%s, %s live and %s history; %s on disk\n", output.Count(resp.Total.GetKeys(), "key"),
-		output.Size(resp.Total.GetLiveBytes()), output.Size(resp.Total.GetHistoryBytes()), output.Size(resp.DiskBytes))
+	fmt.Fprintf(&out, "%s, %s live and %s history; %s on disk\n", output.FormatCount(resp.Total.GetKeys(), "key"),
+		output.FormatSize(resp.Total.GetLiveBytes()), output.FormatSize(resp.Total.GetHistoryBytes()), output.FormatSize(resp.DiskBytes))
 	if resp.Estimated {
 		out.WriteString("These numbers are estimates from a sample of the keys.\n")
 		if t := resp.Total; t.GetLiveErrorBytes()+t.GetHistoryErrorBytes() > 0 {
 			fmt.Fprintf(&out, "Margin of error of the totals: %s live, %s history. Use -w json for the margin of each row.\n",
-				output.Size(t.LiveErrorBytes), output.Size(t.HistoryErrorBytes))
+				output.FormatSize(t.LiveErrorBytes), output.FormatSize(t.HistoryErrorBytes))
 		}
 	}
 	if resp.MissingShards > 0 {
-		fmt.Fprintf(&out, "Missing: %s without a reachable replica.\n", output.Count(resp.MissingShards, "shard"))
+		fmt.Fprintf(&out, "Missing: %s without a reachable replica.\n", output.FormatCount(resp.MissingShards, "shard"))
 	}
 	return output.WriteReport(w, &out, resp.Silent)
 }

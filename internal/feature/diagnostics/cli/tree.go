@@ -42,10 +42,10 @@ the TreeResponse message of kvd's API.`,
 				return err
 			}
 			var err error
-			if req.Prefix, err = parse.Prefix(args); err != nil {
+			if req.Prefix, err = parse.ParsePrefix(args); err != nil {
 				return err
 			}
-			if req.From, err = parse.Prefix([]string{from}); err != nil {
+			if req.From, err = parse.ParsePrefix([]string{from}); err != nil {
 				return err
 			}
 			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
@@ -72,17 +72,17 @@ func showTree(w io.Writer, req *kvdpb.TreeRequest, resp *kvdpb.TreeResponse) err
 	fmt.Fprintln(columns, "KEYS\tSIZE\tNAME")
 	for _, node := range resp.Nodes {
 		fmt.Fprintf(columns, "%s\t%s\t%s\n", showMinCount(node.Keys, node.AtLeast),
-			aboutSize(node.Bytes, node.Estimated), output.Key(slices.Concat(req.Prefix, node.Name)))
+			aboutSize(node.Bytes, node.Estimated), output.FormatKey(slices.Concat(req.Prefix, node.Name)))
 	}
 	if len(resp.Nodes) == 0 && len(resp.Next) == 0 {
 		fmt.Fprintln(columns, "(no keys)")
 	}
 	for _, gap := range resp.Gaps {
 		fmt.Fprintf(columns, "(not read from %s to %s: %s)\n",
-			output.Bound(gap.Start, false, "start"), output.Bound(gap.End, false, "end"), output.OneLine(gap.Why))
+			output.FormatBound(gap.Start, false, "start"), output.FormatBound(gap.End, false, "end"), output.OneLine(gap.Why))
 	}
 	if len(resp.Next) > 0 {
-		fmt.Fprintf(columns, "(more with --rev %d --from %s)\n", resp.Revision, output.Key(resp.Next))
+		fmt.Fprintf(columns, "(more with --rev %d --from %s)\n", resp.Revision, output.FormatKey(resp.Next))
 	}
 	return columns.Flush()
 }
@@ -98,7 +98,7 @@ func showMinCount(n int64, atLeast bool) string {
 // aboutSize formats a size, with a tilde if it is an estimate.
 func aboutSize(size int64, estimated bool) string {
 	if estimated {
-		return "~" + output.Size(size)
+		return "~" + output.FormatSize(size)
 	}
-	return output.Size(size)
+	return output.FormatSize(size)
 }

@@ -32,18 +32,18 @@ const (
 // must fill in the request's defaults.
 func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error) {
 	view := i.cfg.View()
-	question := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds,
+	query := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds,
 		Columns: req.Columns, Spots: min(4*req.Rows, maxHeatSpots), SecondsAgo: req.SecondsAgo}
 	if req.Clients > 0 {
 		// Request the maximum from each member, because the busiest client overall may not be the
 		// busiest on any one member.
-		question.Clients = maxHeatClients
+		query.Clients = maxHeatClients
 	}
 	resp := &kvdpb.HeatResponse{ColumnSeconds: float64(req.Seconds) / float64(req.Columns)}
 	columns := make([][]*kvdpb.HeatSpot, req.Columns)
 	clients := map[heat.Client]*kvdpb.HeatClient{}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.HeatReport, error) {
-		report, err := poll.Ask(ctx, i.members, member, question, i.local.Heat, kvdpb.InsightsClient.Heat)
+		report, err := poll.Query(ctx, i.members, member, query, i.local.Heat, kvdpb.InsightsClient.Heat)
 		if err == nil && len(report.Columns) != len(columns) {
 			err = status.Error(codes.Internal, "it reported a different time range")
 		}

@@ -27,8 +27,8 @@ type Config struct {
 	Conn  func(member uint64) (grpc.ClientConnInterface, error)
 	// Store returns the store of the local replica of a shard, or nil. Fenced reports whether that
 	// replica must not be read.
-	Store  func(shard uint64) *mvcc.Store
-	Fenced func(shard uint64) bool
+	Store       func(shard uint64) *mvcc.Store
+	Quarantined func(shard uint64) bool
 	// Activity reports the recent requests of this member's clients. Slowest returns the slowest
 	// writes of its shards, and Watches the progress of its watches.
 	Activity func(limit int) *kvdpb.ActivityResponse

@@ -23,7 +23,7 @@ func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest, imposed 
 		resp.Limits = append(resp.Limits, sums[l.Name])
 	}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.LimitsResponse, error) {
-		return poll.Ask(ctx, i.members, member, req, i.local.Limits, kvdpb.InsightsClient.Limits)
+		return poll.Query(ctx, i.members, member, req, i.local.Limits, kvdpb.InsightsClient.Limits)
 	}, func(_ *kvdpb.Member, part *kvdpb.LimitsResponse) {
 		for _, one := range part.Limits {
 			if sum := sums[one.GetLimit().GetName()]; sum != nil {

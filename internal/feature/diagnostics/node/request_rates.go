@@ -16,10 +16,10 @@ import (
 // The caller must fill in the request's defaults.
 func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error) {
 	view := i.cfg.View()
-	question := &kvdpb.PaceReportRequest{Seconds: req.Seconds, Columns: req.Columns}
+	query := &kvdpb.PaceReportRequest{Seconds: req.Seconds, Columns: req.Columns}
 	reports := map[uint64][]heat.Pace{}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.PaceReport, error) {
-		report, err := poll.Ask(ctx, i.members, member, question, i.local.Pace, kvdpb.InsightsClient.Pace)
+		report, err := poll.Query(ctx, i.members, member, query, i.local.Pace, kvdpb.InsightsClient.Pace)
 		if err == nil && len(report.Steps) != int(req.Columns) {
 			err = status.Error(codes.Internal, "it reported a different time range")
 		}

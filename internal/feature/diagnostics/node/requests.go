@@ -33,9 +33,9 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 		revision int64
 	}
 	parts := map[write][]*kvdpb.RequestPart{}
-	question := &kvdpb.ActivityRequest{Limit: maxActivity}
+	query := &kvdpb.ActivityRequest{Limit: maxActivity}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.ActivityResponse, error) {
-		return poll.Ask(ctx, i.members, member, question, i.local.Activity, kvdpb.InsightsClient.Activity)
+		return poll.Query(ctx, i.members, member, query, i.local.Activity, kvdpb.InsightsClient.Activity)
 	}, func(_ *kvdpb.Member, a *kvdpb.ActivityResponse) {
 		resp.Slowest = append(resp.Slowest, a.Slowest...)
 		for _, c := range a.Clients {
@@ -124,7 +124,7 @@ func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdp
 	view := i.cfg.View()
 	resp := &kvdpb.WatchesResponse{}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.WatchesResponse, error) {
-		return poll.Ask(ctx, i.members, member, req, i.local.Watches, kvdpb.InsightsClient.Watches)
+		return poll.Query(ctx, i.members, member, req, i.local.Watches, kvdpb.InsightsClient.Watches)
 	}, func(m *kvdpb.Member, part *kvdpb.WatchesResponse) {
 		for _, w := range part.Watches {
 			w.MemberId, w.MemberName = m.Id, m.Name

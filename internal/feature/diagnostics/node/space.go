@@ -42,26 +42,26 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 	failed := map[uint64]bool{}
 	shards := uint64(max(len(open), 1))
 	for len(open) > 0 {
-		questions := map[uint64]*kvdpb.SpaceSurveyRequest{}
-		var asked []*kvdpb.Member
+		queries := map[uint64]*kvdpb.SpaceSurveyRequest{}
+		var queried []*kvdpb.Member
 		for _, d := range open {
 			member := i.holder(d, failed)
 			if member == 0 {
 				resp.MissingShards++
 				continue
 			}
-			q := questions[member]
+			q := queries[member]
 			if q == nil {
 				q = &kvdpb.SpaceSurveyRequest{Prefix: req.Prefix, Limit: maxUses}
-				questions[member] = q
-				asked = append(asked, &kvdpb.Member{Id: member, Name: view.Peer(member).GetName()})
+				queries[member] = q
+				queried = append(queried, &kvdpb.Member{Id: member, Name: view.Peer(member).GetName()})
 			}
 			q.Shards = append(q.Shards, d.Shard)
 		}
-		silent, err := poll.All(ctx, asked, func(member uint64) (*kvdpb.SpaceResponse, error) {
-			q := questions[member]
+		silent, err := poll.All(ctx, queried, func(member uint64) (*kvdpb.SpaceResponse, error) {
+			q := queries[member]
 			q.Rows = surveyRows * uint64(len(q.Shards)) / shards
-			return poll.Ask(ctx, i.members, member, q, i.local.Space, kvdpb.InsightsClient.Space)
+			return poll.Query(ctx, i.members, member, q, i.local.Space, kvdpb.InsightsClient.Space)
 		}, func(_ *kvdpb.Member, part *kvdpb.SpaceResponse) {
 			sum.merge(part)
 			resp.Estimated = resp.Estimated || part.Estimated
@@ -75,7 +75,7 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 		open = nil
 		for _, m := range silent {
 			failed[m.MemberId] = true
-			for _, id := range questions[m.MemberId].Shards {
+			for _, id := range queries[m.MemberId].Shards {
 				open = append(open, view.Map.ByID(id))
 			}
 		}
@@ -102,7 +102,7 @@ func (i *Insight) holder(d *kvdpb.Descriptor, silent map[uint64]bool) uint64 {
 }
 
 func (s *service) readable(shard uint64) *mvcc.Store {
-	if s.cfg.Fenced(shard) {
+	if s.cfg.Quarantined(shard) {
 		return nil
 	}
 	return s.cfg.Store(shard)

@@ -76,11 +76,11 @@ func (c DebugConfig) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ctx := callContext(r)
-	entry := audit.Entry{Action: "LogLevel", Caller: c.caller(ctx)}
+	entry := audit.AuditEntry{Action: "LogLevel", Caller: c.caller(ctx)}
 	if r.Method == http.MethodPut {
 		if err := c.requireRoot(ctx); err != nil {
 			entry.Result = status.Code(err)
-			audit.Log(ctx, c.Logger, entry)
+			audit.LogAudit(ctx, c.Logger, entry)
 			rejectChange(w, err)
 			return
 		}
@@ -104,7 +104,7 @@ func (c DebugConfig) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 		// does not suppress the log entries about this change.
 		c.Level.SetLevel(min(before, after))
 		entry.Target = after.String()
-		audit.Log(ctx, c.Logger, entry)
+		audit.LogAudit(ctx, c.Logger, entry)
 		c.Logger.Warn("changed the log level", zap.Stringer("from", before), zap.Stringer("to", after), zap.String("remote", r.RemoteAddr))
 		c.Level.SetLevel(after)
 	}

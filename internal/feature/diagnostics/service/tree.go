@@ -40,7 +40,7 @@ func (s *server) Tree(ctx context.Context, req *kvdpb.TreeRequest) (resp *kvdpb.
 		return err
 	}
 	err = s.admit.Auth.Run(ctx, check, func(ctx context.Context) error {
-		if _, err = s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
+		if _, err = s.admit.Limit(ctx, req, 0, limit.QueueTimeout); err != nil {
 			return err
 		}
 		resp, err = s.tree(ctx, req, allowed)

@@ -54,7 +54,7 @@ EventListResponse message of kvd's API, with the newest event first.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req, err := f.request(time.Now())
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			return cli.WithFormat(cmd, global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
 				resp, err := kvdpb.NewEventAdminClient(client.ActiveConnection()).List(ctx, req)
@@ -91,14 +91,14 @@ func (f filters) request(now time.Time) (*kvdpb.EventListRequest, error) {
 		req.Kinds = append(req.Kinds, kvdpb.ClusterEvent_Kind(kind))
 	}
 	if f.since != "" {
-		since, err := parse.Time(f.since, now)
+		since, err := parse.ParseTime(f.since, now)
 		if err != nil {
 			return nil, fmt.Errorf("--since: %w", err)
 		}
 		req.SinceUnixMicros = since.UnixMicro()
 	}
 	if f.until != "" {
-		until, err := parse.Time(f.until, now)
+		until, err := parse.ParseTime(f.until, now)
 		if err != nil {
 			return nil, fmt.Errorf("--until: %w", err)
 		}
@@ -116,10 +116,10 @@ func (f filters) request(now time.Time) (*kvdpb.EventListRequest, error) {
 func timeRange(req *kvdpb.EventListRequest) string {
 	var bounds []string
 	if req.SinceUnixMicros != 0 {
-		bounds = append(bounds, "from "+output.Time(time.UnixMicro(req.SinceUnixMicros)))
+		bounds = append(bounds, "from "+output.FormatTime(time.UnixMicro(req.SinceUnixMicros)))
 	}
 	if req.UntilUnixMicros != 0 {
-		bounds = append(bounds, "until "+output.Time(time.UnixMicro(req.UntilUnixMicros)))
+		bounds = append(bounds, "until "+output.FormatTime(time.UnixMicro(req.UntilUnixMicros)))
 	}
 	return strings.Join(bounds, " ")
 }
@@ -133,7 +133,7 @@ func show(w io.Writer, req *kvdpb.EventListRequest, resp *kvdpb.EventListRespons
 		if e.Warning {
 			kind += " !"
 		}
-		fmt.Fprintf(columns, "%s\t%s\t%s\n", output.Time(time.UnixMicro(e.UnixMicros)), kind, output.OneLine(describe(e)))
+		fmt.Fprintf(columns, "%s\t%s\t%s\n", output.FormatTime(time.UnixMicro(e.UnixMicros)), kind, output.OneLine(describe(e)))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	if len(resp.Events) == 0 {

@@ -13,7 +13,7 @@ import (
 
 func TestTimeOfDayThatMeansYesterdayIsShownWithItsDate(t *testing.T) {
 	now := time.Date(2027, 1, 3, 8, 55, 0, 0, time.Local)
-	yesterday := "until " + output.Time(time.Date(2027, 1, 2, 9, 30, 0, 0, time.Local))
+	yesterday := "until " + output.FormatTime(time.Date(2027, 1, 2, 9, 30, 0, 0, time.Local))
 
 	_, err := filters{limit: 1, since: "08:00", until: "09:30"}.request(now)
 	require.ErrorContains(t, err, yesterday+" ends before it starts")

@@ -40,17 +40,17 @@ func describeCopy(c *kvdpb.ReplicaCopy, receiver string) string {
 	if c.Sender != "" {
 		text += " from " + c.Sender
 	}
-	text += " to " + receiver + ": " + output.Size(c.DoneBytes)
+	text += " to " + receiver + ": " + output.FormatSize(c.DoneBytes)
 	if c.TotalBytes > 0 {
-		text += " of " + output.Size(c.TotalBytes)
+		text += " of " + output.FormatSize(c.TotalBytes)
 	}
 	if c.BytesPerSecond > 0 {
-		text += ", " + output.Size(c.BytesPerSecond) + "/s"
+		text += ", " + output.FormatSize(c.BytesPerSecond) + "/s"
 	}
 	if c.Stalled {
-		text += ", stalled for " + output.Seconds(c.IdleSeconds)
+		text += ", stalled for " + output.FormatSeconds(c.IdleSeconds)
 	} else if c.LeftSeconds > 0 {
-		text += ", " + output.Seconds(c.LeftSeconds) + " left"
+		text += ", " + output.FormatSeconds(c.LeftSeconds) + " left"
 	}
 	if c.Attempts > 1 {
 		text += fmt.Sprint(", attempt ", c.Attempts)

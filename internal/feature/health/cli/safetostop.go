@@ -25,8 +25,8 @@ const safePollInterval = time.Second
 // errNotSafe makes `member safe-to-stop` exit with code 1, after the reason has been printed.
 var errNotSafe = errors.New("not safe to stop")
 
-// safeQuestion queries whether members are safe to stop.
-type safeQuestion struct {
+// safeToStopQuery queries whether members are safe to stop.
+type safeToStopQuery struct {
 	statusQuery *StatusQuery
 	req         *kvdpb.SafeToStopRequest
 }
@@ -55,33 +55,33 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 					return err
 				}
 				defer client.Close()
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("safe-to-stop requires at least one member name or ID"))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("safe-to-stop requires at least one member name or ID"))
 			}
 			a, err := NewStatusQuery(cmd, global)
 			if err != nil {
 				return err
 			}
 			if f := global.OutputFormat; f != "simple" && f != "table" && f != "json" {
-				return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+				return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 			}
-			q := &safeQuestion{a, &kvdpb.SafeToStopRequest{Members: args, ForGood: forGood}}
+			q := &safeToStopQuery{a, &kvdpb.SafeToStopRequest{Members: args, ForGood: forGood}}
 			if !wait {
 				waitTimeout = 0
 			}
-			answer, err := q.until(cmd, waitTimeout)
-			if answer == nil {
+			response, err := q.until(cmd, waitTimeout)
+			if response == nil {
 				return err
 			}
 			if global.OutputFormat == "json" {
-				err = output.WriteJSON(cmd.OutOrStdout(), answer)
+				err = output.WriteJSON(cmd.OutOrStdout(), response)
 			} else {
-				err = q.show(cmd, answer, wait)
+				err = q.show(cmd, response, wait)
 			}
-			if err != nil || answer.Safe {
+			if err != nil || response.Safe {
 				return err
 			}
 			cmd.SilenceErrors = true
-			return exitcode.Wrap(cobrautl.ExitError, errNotSafe)
+			return exitcode.WithExitCode(cobrautl.ExitError, errNotSafe)
 		},
 	}
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the members are safe to stop")
@@ -92,17 +92,17 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 
 // until polls until the members are safe to stop, the timeout passes, or waiting cannot help. It
 // returns the last response, or an error if there was none.
-func (q *safeQuestion) until(cmd *cobra.Command, waitTimeout time.Duration) (last *kvdpb.SafeToStopResponse, err error) {
+func (q *safeToStopQuery) until(cmd *cobra.Command, waitTimeout time.Duration) (last *kvdpb.SafeToStopResponse, err error) {
 	ctx, said := cmd.Context(), ""
 	for ends := time.Now().Add(waitTimeout); ; {
-		answer, failed := q.ask(ctx)
-		if answer != nil {
-			last = answer
+		response, failed := q.query(ctx)
+		if response != nil {
+			last = response
 		}
-		if answer != nil && (answer.Safe || answer.Hopeless) || final(failed) || time.Now().Add(safePollInterval).After(ends) {
+		if response != nil && (response.Safe || response.Hopeless) || final(failed) || time.Now().Add(safePollInterval).After(ends) {
 			return last, failed
 		}
-		why := answer.GetWhy()
+		why := response.GetWhy()
 		if failed != nil {
 			why = failed.Error()
 		}
@@ -122,19 +122,19 @@ func final(err error) bool {
 	return errors.As(err, &refused)
 }
 
-func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, error) {
+func (q *safeToStopQuery) query(ctx context.Context) (*kvdpb.SafeToStopResponse, error) {
 	return firstWithMajority(ctx, q.statusQuery, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 		return kvdpb.NewShardAdminClient(conn).SafeToStop(ctx, q.req)
 	}, func(r *kvdpb.SafeToStopResponse) (bool, uint32) { return r.Majority, 0 })
 }
 
-func (q *safeQuestion) show(cmd *cobra.Command, answer *kvdpb.SafeToStopResponse, waited bool) error {
+func (q *safeToStopQuery) show(cmd *cobra.Command, response *kvdpb.SafeToStopResponse, waited bool) error {
 	yes := "no"
-	if answer.Safe {
+	if response.Safe {
 		yes = "yes"
 	}
-	text := fmt.Sprintf("%s: %s\n", yes, output.OneLine(answer.Why))
-	if !answer.Safe && !waited && !answer.Hopeless {
+	text := fmt.Sprintf("%s: %s\n", yes, output.OneLine(response.Why))
+	if !response.Safe && !waited && !response.Hopeless {
 		again := cli.SelectedCluster(cmd).Command("member safe-to-stop --wait")
 		if q.req.ForGood {
 			again += " --for-good"

@@ -53,7 +53,7 @@ func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busi
 	case "json":
 		show = showConditionJSON
 	default:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 	}
 	if !watch {
 		s, err := a.status(cmd.Context(), busiest)
@@ -64,7 +64,7 @@ func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busi
 			return err
 		}
 		cmd.SilenceErrors = true
-		return exitcode.Wrap(cobrautl.ExitError, errUnhealthy)
+		return exitcode.WithExitCode(cobrautl.ExitError, errUnhealthy)
 	}
 	return output.Redraw(cmd.Context(), cmd.OutOrStdout(), func(ctx context.Context, out io.Writer) error {
 		s, err := a.status(ctx, busiest)

@@ -51,8 +51,8 @@ func NewStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*StatusQue
 }
 
 type endpointResult[T any] struct {
-	answer T
-	err    error
+	response T
+	err      error
 }
 
 // status returns the cluster status from the first member that has quorum, or else from the member
@@ -73,15 +73,15 @@ func (a *StatusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusRes
 
 // firstWithMajority queries all endpoints and returns the first response from a member that has
 // quorum. Failing that, it returns the response of the member that reaches the most members.
-func firstWithMajority[T any](ctx context.Context, a *StatusQuery, ask func(context.Context,
+func firstWithMajority[T any](ctx context.Context, a *StatusQuery, query func(context.Context,
 	*grpc.ClientConn) (*T, error), reaches func(*T) (majority bool, members uint32)) (*T, error) {
-	asked, cancel := context.WithTimeout(ctx, a.Timeout)
+	limited, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	answers := make(chan endpointResult[*T], len(a.Config.Endpoints))
+	responses := make(chan endpointResult[*T], len(a.Config.Endpoints))
 	for _, endpoint := range a.Config.Endpoints {
 		go func() {
-			answer, err := askOne(asked, a.Config, endpoint, ask)
-			answers <- endpointResult[*T]{answer, err}
+			response, err := queryOne(limited, a.Config, endpoint, query)
+			responses <- endpointResult[*T]{response, err}
 		}()
 	}
 	var best *T
@@ -90,17 +90,17 @@ func firstWithMajority[T any](ctx context.Context, a *StatusQuery, ask func(cont
 	var enough <-chan time.Time
 	for range a.Config.Endpoints {
 		select {
-		case o := <-answers:
+		case o := <-responses:
 			if o.err != nil {
 				failures = append(failures, o.err)
 				continue
 			}
-			majority, members := reaches(o.answer)
+			majority, members := reaches(o.response)
 			if majority {
-				return o.answer, nil
+				return o.response, nil
 			}
 			if best == nil || members > most {
-				best, most = o.answer, members
+				best, most = o.response, members
 			}
 			if enough == nil {
 				enough = time.After(otherMembersTimeout)
@@ -115,14 +115,14 @@ func firstWithMajority[T any](ctx context.Context, a *StatusQuery, ask func(cont
 	return nil, a.explain(ctx, failures)
 }
 
-func askOne[T any](ctx context.Context, config clientv3.Config, endpoint string, ask func(context.Context, *grpc.ClientConn) (*T, error)) (*T, error) {
+func queryOne[T any](ctx context.Context, config clientv3.Config, endpoint string, query func(context.Context, *grpc.ClientConn) (*T, error)) (*T, error) {
 	config.Endpoints, config.Context = []string{endpoint}, ctx
 	client, err := clientv3.New(config)
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close()
-	return ask(ctx, client.ActiveConnection())
+	return query(ctx, client.ActiveConnection())
 }
 
 // refusedError is an error that a retry cannot fix.
@@ -131,7 +131,7 @@ type refusedError struct{ error }
 // explain picks the most informative of the endpoints' errors, and turns it into an error for the
 // user.
 func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
-	bad := func(err error) error { return exitcode.Wrap(cobrautl.ExitBadConnection, err) }
+	bad := func(err error) error { return exitcode.WithExitCode(cobrautl.ExitBadConnection, err) }
 	notKvd := false
 	for _, err := range failures {
 		said := status.Convert(err).Message()
@@ -139,7 +139,7 @@ func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
 		case status.Code(err) == codes.Unimplemented && !strings.HasPrefix(said, "kvd: "):
 			notKvd = true
 		case status.Code(err) == codes.InvalidArgument:
-			return exitcode.Wrap(cobrautl.ExitBadArgs, refusedError{errors.New(said)})
+			return exitcode.WithExitCode(cobrautl.ExitBadArgs, refusedError{errors.New(said)})
 		case status.Code(err) == codes.Unauthenticated, status.Code(err) == codes.PermissionDenied, status.Code(err) == codes.Unimplemented:
 			return bad(refusedError{errors.New(said)})
 		case strings.HasPrefix(said, "etcdserver: "), strings.HasPrefix(said, "kvd: "):
@@ -152,7 +152,7 @@ func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
 	}
 	config := a.Config
 	config.Username, config.Password, config.Token = "", "", ""
-	if err := reach.Any(ctx, config, a.Timeout); err != nil {
+	if err := reach.ReachAny(ctx, config, a.Timeout); err != nil {
 		return bad(err)
 	}
 	if errors.Is(failures[0], context.DeadlineExceeded) || status.Code(failures[0]) == codes.DeadlineExceeded {
@@ -175,7 +175,7 @@ func (a *StatusQuery) OneCluster(ctx context.Context) error {
 	clusters := map[uint64][]string{}
 	for _, endpoint := range a.Config.Endpoints {
 		wg.Go(func() {
-			said, err := askOne(ctx, a.Config, endpoint, func(ctx context.Context, conn *grpc.ClientConn) (*etcdserverpb.StatusResponse, error) {
+			said, err := queryOne(ctx, a.Config, endpoint, func(ctx context.Context, conn *grpc.ClientConn) (*etcdserverpb.StatusResponse, error) {
 				return etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
 			})
 			if err != nil {
@@ -197,5 +197,5 @@ func (a *StatusQuery) OneCluster(ctx context.Context) error {
 		slices.Sort(clusters[id])
 		fmt.Fprintf(&text, "\n  cluster %x: --endpoints %s", id, strings.Join(clusters[id], ","))
 	}
-	return exitcode.Wrap(cobrautl.ExitBadConnection, fmt.Errorf("%s", text.String()))
+	return exitcode.WithExitCode(cobrautl.ExitBadConnection, fmt.Errorf("%s", text.String()))
 }

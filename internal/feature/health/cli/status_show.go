@@ -93,7 +93,7 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	fmt.Fprintf(w, "Leader\t%s; %d of %d voting members are up\n", leader, s.VotersUp, s.Voters)
 	showTolerance(w, s)
 	if c := s.Capacity; c != nil {
-		fmt.Fprintf(w, "Space\t%s stored; about %s more fits\n", output.Size(c.StoredBytes), output.Size(c.FreeBytes))
+		fmt.Fprintf(w, "Space\t%s stored; about %s more fits\n", output.FormatSize(c.StoredBytes), output.FormatSize(c.FreeBytes))
 	}
 	if s.Incarnation != 0 {
 		fmt.Fprintf(w, "ID\tincarnation %016x\n", s.Incarnation)
@@ -109,7 +109,7 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	if from := s.HistoryFrom; from != nil {
 		fmt.Fprintf(w, "\nHistory\tfrom revision %d", from.Revision)
 		if from.UnixMillis > 0 {
-			fmt.Fprintf(w, " (%s)", output.Time(time.UnixMilli(from.UnixMillis)))
+			fmt.Fprintf(w, " (%s)", output.FormatTime(time.UnixMilli(from.UnixMillis)))
 		}
 	}
 	fmt.Fprintf(w, "\nShards\t%s\n", countShards(s.GetShards()))
@@ -161,13 +161,13 @@ func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	var lines []string
 	for _, r := range s.Removals {
 		lines = append(lines, fmt.Sprintf("removing %s, which still has %s and %s",
-			output.MemberName(r.Name, r.MemberId), output.Count(r.Replicas, "shard replica"), output.Count(r.Tenants, "tenant")))
+			output.MemberName(r.Name, r.MemberId), output.FormatCount(r.Replicas, "shard replica"), output.FormatCount(r.Tenants, "tenant")))
 	}
 	for _, o := range s.Operations {
 		lines = append(lines, fmt.Sprintf("shard %d: %s", o.Shard, output.OneLine(o.What)))
 	}
 	for _, d := range s.Decisions {
-		lines = append(lines, fmt.Sprintf("%s ago: %s", output.Seconds(d.SecondsAgo), output.OneLine(d.What)))
+		lines = append(lines, fmt.Sprintf("%s ago: %s", output.FormatSeconds(d.SecondsAgo), output.OneLine(d.What)))
 	}
 	if len(lines) == 0 {
 		lines = []string{"idle"}
@@ -209,7 +209,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 			state = "never started"
 		}
 		if m.Seconds >= 0 {
-			state += " " + output.Seconds(m.Seconds)
+			state += " " + output.FormatSeconds(m.Seconds)
 		}
 		switch {
 		case m.MemberId == s.LeaderMemberId:
@@ -222,7 +222,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 		}
 		version, store := cmp.Or(m.Version, "?"), "?"
 		if m.Report != nil {
-			store = output.Size(m.Report.StoreBytes + m.TenantBytes)
+			store = output.FormatSize(m.Report.StoreBytes + m.TenantBytes)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\n",
 			output.MemberName(m.Name, m.MemberId), state, output.OneLine(version), m.Owned, m.Replicas,
@@ -241,7 +241,7 @@ func showDisks(r *kvdpb.MemberReport) string {
 	if least == nil || least.Total <= 0 {
 		return "?"
 	}
-	return fmt.Sprintf("%s (%d%%)", output.Size(least.Free), 100*least.Free/least.Total)
+	return fmt.Sprintf("%s (%d%%)", output.FormatSize(least.Free), 100*least.Free/least.Total)
 }
 
 // showCertificates formats the time until the first certificate expires.
@@ -264,7 +264,7 @@ func showCertificates(r *kvdpb.MemberReport) string {
 	if least.LeftSeconds <= 0 {
 		return "ended"
 	}
-	return output.Seconds(least.LeftSeconds) + " left"
+	return output.FormatSeconds(least.LeftSeconds) + " left"
 }
 
 // showTolerance writes the status rows about fault tolerance.
@@ -277,7 +277,7 @@ func showTolerance(w io.Writer, s *kvdpb.StatusResponse) {
 		fmt.Fprintln(w, "Quorum\tlost")
 		return
 	}
-	fmt.Fprintf(w, "Quorum\tsurvives %s", output.Count(t.Failures, "member failure"))
+	fmt.Fprintf(w, "Quorum\tsurvives %s", output.FormatCount(t.Failures, "member failure"))
 	if t.TenantFailures != nil {
 		fmt.Fprintf(w, "; tenants survive %d", *t.TenantFailures)
 	}

@@ -34,7 +34,7 @@ requests, not watches, leases or locks.`,
 		GroupID: cli.GroupID,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if limit < 1 || limit > maxTop {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--limit is %d: it must be between 1 and %d", limit, maxTop))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--limit is %d: it must be between 1 and %d", limit, maxTop))
 			}
 			return runStatus(cmd, global, watch, limit, showTop)
 		},
@@ -48,7 +48,7 @@ func showTop(w io.Writer, s *kvdpb.StatusResponse) error {
 	var out strings.Builder
 	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	line := func(t *kvdpb.Traffic, cells ...string) {
-		reads, writes := output.Traffic(t)
+		reads, writes := output.FormatTraffic(t)
 		fmt.Fprintf(columns, "%s\t%s\t%s\n", reads, writes, strings.Join(cells, "\t"))
 	}
 	end := func(n int) {
@@ -60,13 +60,13 @@ func showTop(w io.Writer, s *kvdpb.StatusResponse) error {
 	}
 	fmt.Fprintln(columns, "READS/S\tWRITES/S\tSHARD\tSTART\tEND\tOWNER")
 	for _, one := range s.BusiestShards {
-		line(one.Traffic, fmt.Sprint(one.Shard), output.Bound(one.Start, one.StartInternal, "start"), output.Bound(one.End, one.EndInternal, "end"),
+		line(one.Traffic, fmt.Sprint(one.Shard), output.FormatBound(one.Start, one.StartInternal, "start"), output.FormatBound(one.End, one.EndInternal, "end"),
 			output.MemberName(one.OwnerMemberName, one.OwnerMemberId))
 	}
 	end(len(s.BusiestShards))
 	fmt.Fprintln(columns, "READS/S\tWRITES/S\tPREFIX")
 	for _, one := range s.BusiestPrefixes {
-		line(one.Traffic, output.Key(one.Prefix))
+		line(one.Traffic, output.FormatKey(one.Prefix))
 	}
 	end(len(s.BusiestPrefixes))
 	fmt.Fprintln(columns, "READS/S\tWRITES/S\tCLIENT")

@@ -37,12 +37,12 @@ func (h *Health) measureData(ctx context.Context) *replication.Space {
 	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(2*reportTimeout, h.c.Config.ElectionTimeout))
 	defer cancel()
 	v, s := h.c.Placement.View(), replication.NewSpace()
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var querying sync.WaitGroup
+	defer querying.Wait()
 	if len(v.Tenants()) > 0 {
-		asking.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
+		querying.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
 	}
-	if snap := h.c.Placement.Snapshot(v); len(v.Departing) > 0 || snap.Plan().NeedsCopies() {
+	if snap := h.c.Placement.Snapshot(v); len(v.Departing) > 0 || snap.ShardPlan().NeedsCopies() {
 		h.MeasureShards(ctx, s)
 	}
 	return s
@@ -68,7 +68,7 @@ func (h *Health) MeasureShards(ctx context.Context, s *replication.Space) (compl
 }
 
 // capacityOf returns nil if the space of a member is unknown.
-func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
+func capacityOf(c *capacity.Capacity) *kvdpb.StoreCapacity {
 	free, known := c.Remaining()
 	if !known {
 		return nil
@@ -79,7 +79,7 @@ func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
 // describeCapacity adds the capacity and its warning to a status, and returns the limits that other
 // advice must respect. It compares the data with the free space, not with the size of the disks,
 // which other programs may share.
-func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting waitingCopies) spaceLimits {
+func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Capacity, replicas int, waiting waitingCopies) spaceLimits {
 	for _, m := range health.AllMembers(status) {
 		m.ShortfallBytes, m.TenantBytes = c.Shortfall(m.MemberId), c.TenantBytes(m.MemberId)
 	}
@@ -101,7 +101,7 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 			warning.What = fmt.Sprintf("the removal of %s cannot finish: about %s of data fits on no other member",
 				m.Name, humanize.Bytes(uint64(missing)))
 			if !m.Down {
-				warning.Command = suggest.Host.Command("member remove --cancel %x", m.MemberId)
+				warning.Command = suggest.HostCluster.Command("member remove --cancel %x", m.MemberId)
 			}
 		}
 	}
@@ -116,7 +116,8 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 		advice += fmt.Sprintf("; or, to survive only one failure, lower the replica count from %d with `%s`",
 			replicas, setReplicasCommand(clusterstate.DefaultReplicas))
 	}
-	if warning.Advice = advice; warning.Command != "" {
+	warning.Advice = advice
+	if warning.Command != "" {
 		warning.Advice += "; to keep the member instead, run"
 	}
 	status.Warnings = append(status.Warnings, warning)
@@ -126,14 +127,15 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 
 // describeFullness fills in the repair shortfall of status.Capacity. It returns why the cluster
 // needs more capacity, or an empty string.
-func describeFullness(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int) string {
+func describeFullness(status *kvdpb.StatusResponse, c *capacity.Capacity, replicas int) string {
 	stored, free := status.Capacity.StoredBytes, status.Capacity.FreeBytes
 	used := float64(stored) / float64(max(stored+free, 1))
 	providers := slices.DeleteFunc(slices.Clone(status.Members), addsNoCapacityYet)
 	freePerMember := free / int64(max(len(providers), 1)) * int64(replicas)
 	what := fmt.Sprintf("the cluster is %.0f%% full: it can hold about %s more", 100*used, humanize.Bytes(uint64(free)))
 	lost, missing := worstFailure(status, c)
-	switch status.Capacity.RepairShortfallBytes = missing; {
+	status.Capacity.RepairShortfallBytes = missing
+	switch {
 	case missing > 0:
 		return fmt.Sprintf("%s, but after the loss of %s, repair would lack about %s", what, lost, humanize.Bytes(uint64(missing)))
 	case used >= adviseAt, used >= adviseEarliestAt && freePerMember < workingBytes:
@@ -144,9 +146,10 @@ func describeFullness(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 
 // worstFailure considers the failures that the status says the cluster survives. It names the one
 // after which repair would lack the most space, and returns that space.
-func worstFailure(status *kvdpb.StatusResponse, c *capacity.Cluster) (lost string, missing int64) {
+func worstFailure(status *kvdpb.StatusResponse, c *capacity.Capacity) (lost string, missing int64) {
 	if n := int(status.FaultTolerance.GetFailures()); n > 0 {
-		if lost, missing = "a member", c.RepairShortfall(c.Largest(n)); n > 1 {
+		lost, missing = "a member", c.RepairShortfall(c.Largest(n))
+		if n > 1 {
 			lost = fmt.Sprint(n, " members")
 		}
 	}

@@ -28,7 +28,7 @@ func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64
 		status.Members = append(status.Members, &kvdpb.MemberStatus{MemberId: id, Name: "m"})
 		s.Disks[id] = replication.Disk{Stored: d[0] * unit, Free: d[1] * unit, Total: unit << 20}
 	}
-	return describeCapacity(status, capacity.New(layout, s), layout.Replicas, waitingCopies{})
+	return describeCapacity(status, capacity.NewCapacity(layout, s), layout.Replicas, waitingCopies{})
 }
 
 func TestStatusAdvisesAMemberUntilOneThatHelpsIsAdded(t *testing.T) {
@@ -108,7 +108,7 @@ func TestStatusCountsTenantsForEachMember(t *testing.T) {
 	space := replication.NewSpace()
 	space.Disks[1], space.Tenants = replication.Disk{Free: 1000}, map[uint32]int64{7: 40}
 	s := &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 1}}}
-	describeCapacity(s, capacity.New(capacity.Layout{
+	describeCapacity(s, capacity.NewCapacity(capacity.Layout{
 		Members: []*kvdpb.Member{{Id: 1}}, Tenants: []*kvdpb.Tenant{{Number: 7, Seats: []*kvdpb.Seat{{Host: 1}}}},
 	}, space), 1, waitingCopies{})
 	require.EqualValues(t, 40, s.Members[0].TenantBytes)

@@ -38,7 +38,7 @@ type Placement interface {
 
 // Space reports disk space and the quota. *space.Guard implements it.
 type Space interface {
-	Rooms() ([]space.Reserved, error)
+	Disks() ([]space.Reserved, error)
 	Quota() int64
 }
 
@@ -73,8 +73,8 @@ type Config struct {
 	HistoryShare func(ctx context.Context) (float64, error)
 	// Certificates returns the validity of the certificates that this member uses.
 	Certificates func() []*kvdpb.CertificateLife
-	// Damaged returns the number of this member's replicas that have lost data.
-	Damaged func() int
+	// Corrupt returns the number of this member's replicas that have lost data.
+	Corrupt func() int
 	// Decisions returns the decisions that the shard scheduler made while this member ran the
 	// sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
@@ -112,8 +112,8 @@ type Condition struct {
 	began time.Time
 	// firstEpoch is the leader's epoch in which this process began to serve clients, or 0.
 	firstEpoch atomic.Uint64
-	// asked is signaled when a client has requested the status from any member.
-	asked chan struct{}
+	// requested is signaled when a client has requested the status from any member.
+	requested chan struct{}
 	// reporting holds a token for each report in progress.
 	reporting chan struct{}
 
@@ -139,7 +139,7 @@ func (c *Condition) storeBytes() int64 {
 
 // New returns a Condition. The caller makes its Report the section Condition of cfg.Reports.
 func New(cfg Config) *Condition {
-	return &Condition{cfg: cfg, began: time.Now(), asked: make(chan struct{}, 1), reporting: make(chan struct{}, maxReports)}
+	return &Condition{cfg: cfg, began: time.Now(), requested: make(chan struct{}, 1), reporting: make(chan struct{}, maxReports)}
 }
 
 // maxBusiest limits the prefixes, clients and shards that a report lists.
@@ -153,7 +153,7 @@ var errReportLate = status.Error(codes.DeadlineExceeded, "kvd: the member could 
 // Report returns this member's part of the status. It returns in time even if the disk hangs.
 func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdpb.MemberReport, error) {
 	if req.ForOperator {
-		notify.Wake(c.asked)
+		notify.Wake(c.requested)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(2*reportTimeout, c.cfg.Election))
 	defer cancel()
@@ -180,7 +180,7 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 		FirstEpoch: new(c.firstEpoch.Load()),
 		Version:    version.Version, UptimeSeconds: int64(time.Since(c.began).Seconds()),
 		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
-		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
+		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Corrupt()), Decisions: c.cfg.Decisions(),
 		SharedSettings: c.cfg.SharedSettings, KeptEtcdDir: keptEtcdDir(c.cfg.DataDir),
 		DiskHung: c.cfg.Hung() > 0, Bottlenecks: c.cfg.Bottlenecks(), Archiver: c.cfg.Archiver(),
 		CopyingShards: c.cfg.Copying(), Copies: c.cfg.Copies(), UncheckedShards: c.cfg.Unchecked(),
@@ -188,13 +188,13 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 	if req.WithSurplus {
 		r.SurplusBytes = c.cfg.Surplus()
 	}
-	rooms, err := c.cfg.Space.Rooms()
+	disks, err := c.cfg.Space.Disks()
 	if err != nil {
 		c.cfg.Logger.Warn("failed to check free disk space", zap.Error(err))
 	}
-	for i, room := range rooms {
+	for i, disk := range disks {
 		r.Disks = append(r.Disks, &kvdpb.DiskRoom{
-			Path: c.cfg.Dirs[i], Total: room.Total, Free: room.Free, Reserve: room.Reserve, FileSystem: fsid.Of(c.cfg.Dirs[i]),
+			Path: c.cfg.Dirs[i], Total: disk.Total, Free: disk.Free, Reserve: disk.Reserve, FileSystem: fsid.FileSystemID(c.cfg.Dirs[i]),
 		})
 	}
 	for id, since := range c.cfg.Placement.Absences() {
@@ -202,7 +202,7 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 	}
 	r.Work = c.cfg.Work()
 	r.Work.AtMicros = time.Since(c.began).Microseconds()
-	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(pressure.WholeCPUs()), process.Memory()
+	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(pressure.WholeCPUs()), process.ResidentMemory()
 	for _, p := range c.cfg.Peers() {
 		if p.RTT > 0 && p.Connected {
 			r.RoundTrips = append(r.RoundTrips, &kvdpb.RoundTrip{MemberId: p.Member, Micros: p.RTT.Microseconds()})

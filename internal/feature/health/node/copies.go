@@ -47,7 +47,7 @@ func (h *Health) describeCopies(
 		}
 		sender := p.Sender
 		if tenant != nil {
-			sender, _ = clusterstate.SeatOn(tenant, p.Sender)
+			sender, _ = clusterstate.TenantMemberOn(tenant, p.Sender)
 		} else if number != h.c.Number {
 			c.Tenant = cmp.Or(v.Tenant(number).GetName(), fmt.Sprint(number))
 		}
@@ -85,7 +85,7 @@ func stalledCopies(status *kvdpb.StatusResponse) (problems []*kvdpb.Problem) {
 			What: fmt.Sprintf("the copy of %s to %s has made no progress for %d minutes (attempt %d)",
 				transfer.Subject(c), name, c.IdleSeconds/60, c.Attempts),
 			Advice:  fmt.Sprintf("check the free disk space, the network and the log of %s; the copy is retried automatically. To follow it, run", name),
-			Command: suggest.Host.Command("status --watch"),
+			Command: suggest.HostCluster.Command("status --watch"),
 		}
 		if c.Waiting != "" {
 			p.What += ": " + c.Waiting
@@ -94,7 +94,7 @@ func stalledCopies(status *kvdpb.StatusResponse) (problems []*kvdpb.Problem) {
 			p.What += fmt.Sprintf("; %d copies to this member are stalled", len(stalled))
 		}
 		if status.Tenant != "" {
-			p.Advice, p.Command = suggest.AskHostAdministrator, ""
+			p.Advice, p.Command = suggest.ContactHostAdministrator, ""
 		}
 		problems = append(problems, p)
 	}

@@ -81,7 +81,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 			continue
 		}
 		out.Removals = append(out.Removals, &kvdpb.MemberRemoval{
-			MemberId: m.Id, Name: m.Name, Replicas: s.Replicas, Tenants: uint32(v.SeatsOn(m.Id)), Down: !s.Up, Status: s,
+			MemberId: m.Id, Name: m.Name, Replicas: s.Replicas, Tenants: uint32(v.TenantMembersOn(m.Id)), Down: !s.Up, Status: s,
 		})
 	}
 	if leader := g.reports[out.LeaderMemberId]; leader != nil {
@@ -137,7 +137,8 @@ func countVoters(v *clusterstate.View, p *safety.Picture, up map[uint64]bool) (v
 	}
 	for _, m := range members {
 		if inRaft[m.Id] || m.Votes && !onlyRaft {
-			if voters++; up[m.Id] {
+			voters++
+			if up[m.Id] {
 				votersUp++
 			}
 		}

@@ -32,7 +32,7 @@ func (p fakePlacement) Levels(context.Context) placement.Levels { return placeme
 
 type fakeSpace struct{}
 
-func (fakeSpace) Rooms() ([]space.Reserved, error) {
+func (fakeSpace) Disks() ([]space.Reserved, error) {
 	return []space.Reserved{{Disk: space.Disk{Total: 100, Free: 50}, Reserve: 1}}, nil
 }
 func (fakeSpace) Quota() int64 { return 0 }
@@ -40,7 +40,7 @@ func (fakeSpace) Quota() int64 { return 0 }
 // newTestCondition returns the Condition of member 1 in a cluster whose other members send empty
 // reports. cfg needs only the functions that describe the shards.
 func newTestCondition(v *clusterstate.View, cfg Config) *Condition {
-	other := testconn.Func(func(context.Context, any) (proto.Message, error) {
+	other := testconn.ConnFunc(func(context.Context, any) (proto.Message, error) {
 		return &kvdpb.Sections{Condition: &kvdpb.MemberReport{}}, nil
 	})
 	cfg.Member, cfg.Placement, cfg.Space, cfg.Dirs, cfg.Logger = 1, fakePlacement{v}, fakeSpace{}, []string{"/data"}, zap.NewNop()
@@ -50,7 +50,7 @@ func newTestCondition(v *clusterstate.View, cfg Config) *Condition {
 		Conn: func(uint64) (grpc.ClientConnInterface, error) { return other, nil },
 	}
 	cfg.Ready, cfg.Excluded, cfg.Tenant, cfg.Hung = zero, zero, zero, zero
-	cfg.Size, cfg.Damaged, cfg.Certificates, cfg.Decisions, cfg.Bottlenecks = zero, zero, zero, zero, zero
+	cfg.Size, cfg.Corrupt, cfg.Certificates, cfg.Decisions, cfg.Bottlenecks = zero, zero, zero, zero, zero
 	cfg.Archiver, cfg.Copying, cfg.Copies, cfg.Unchecked = zero, zero, zero, zero
 	c := New(cfg)
 	cfg.Reports.Condition = c.Report

@@ -73,7 +73,7 @@ type Health struct {
 	hung      func() time.Duration
 	paused    func(shard uint64) bool
 	// pending records how long each operation has been at its current step.
-	pending debounce.Set[pendingStep]
+	pending debounce.DebounceSet[pendingStep]
 	// shardCheck lets concurrent health checks share one query of all shards.
 	shardCheck singleflight.Group
 	// capacity is the last result of observe.
@@ -99,7 +99,7 @@ func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
 	report.Member, report.Placement, report.Alive, report.Tenant = c.Member, c.Placement, c.Alive, h.tenantName
 	report.Shards, report.Safety, report.Ready = h.settledShards, h.Safety.LookAt, h.Safety.Ready
 	report.Copying, report.Copies = h.copyingShards, h.incomingCopies
-	report.Certificates, report.Damaged = h.Certificates, c.Manager.Damaged
+	report.Certificates, report.Corrupt = h.Certificates, c.Manager.CorruptCount
 	report.Election, report.Logger = c.Config.ElectionTimeout, c.Log.Named("condition")
 	if c.Tenant == nil {
 		report.SharedSettings, report.DataDir = c.Config.Shared(), c.Config.DataDir
@@ -198,7 +198,7 @@ const readyPoll = 10 * time.Millisecond
 func (h *Health) AwaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*h.c.Config.ElectionTimeout)
 	defer cancel()
-	for delay := backoff.New(readyPoll, 10*readyPoll); ; {
+	for delay := backoff.NewBackoff(readyPoll, 10*readyPoll); ; {
 		if err := h.Safety.Ready(); err == nil || !delay.Wait(ctx) {
 			return err
 		}

@@ -80,7 +80,7 @@ func (l *liveness) checkRead(ctx context.Context) error {
 func (l *liveness) readStore() error {
 	var store *mvcc.Store
 	l.replicas.Each(func(r *shard.Replica) bool {
-		if r.Broken() == nil && r.Store() != nil && r.Store().Damage() == nil {
+		if r.Failed() == nil && r.Store() != nil && r.Store().Damage() == nil {
 			store = r.Store()
 		}
 		return store == nil

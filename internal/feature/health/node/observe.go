@@ -51,7 +51,7 @@ func (h *Health) observe(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-h.Condition.asked:
+		case <-h.Condition.requested:
 			o.idle = false
 		case <-time.After(interval - interval/earlyCheckShare):
 		}
@@ -92,7 +92,8 @@ func (o *observer) check(ctx context.Context) {
 		return
 	}
 	o.noteActivity(s)
-	if o.outage.decide(h, s); !records || recorder(s, h.c.Placement.Members()) != h.c.Member {
+	o.outage.decide(h, s)
+	if !records || recorder(s, h.c.Placement.Members()) != h.c.Member {
 		o.forget()
 		return
 	}
@@ -100,7 +101,8 @@ func (o *observer) check(ctx context.Context) {
 	shortageChanged := full && (at >= 0) != (o.shortage != nil)
 	switch {
 	case full:
-		if o.lastFull, o.shortage = time.Now(), nil; at >= 0 && len(h.c.Placement.View().Tenants()) > 0 {
+		o.lastFull, o.shortage = time.Now(), nil
+		if at >= 0 && len(h.c.Placement.View().Tenants()) > 0 {
 			o.shortage = s.Problems[at]
 		}
 		if s.Capacity != nil { // the last result stays while a member does not respond
@@ -203,7 +205,8 @@ func (o *outage) decide(h *Health, s *kvdpb.StatusResponse) {
 			uptime = max(uptime, r.UptimeSeconds+1)
 		}
 	}
-	if o.open = silent; !silent {
+	o.open = silent
+	if !silent {
 		h.c.Events.RecordOutage(h.c.LastWrite, time.Now().Add(-time.Duration(uptime)*time.Second), o.ended)
 	}
 }

@@ -31,7 +31,7 @@ func lookAtThree(t *testing.T, links map[uint64]*kvdpb.FitnessResponse, hung saf
 		Voters:  func() (map[uint64]uint64, error) { return map[uint64]uint64{1: 1, 2: 2, 3: 3}, nil },
 		Fitness: func(context.Context) map[uint64]*kvdpb.FitnessResponse { return links },
 		Conn: func(member uint64) (grpc.ClientConnInterface, error) {
-			return testconn.Func(func(context.Context, any) (proto.Message, error) {
+			return testconn.ConnFunc(func(context.Context, any) (proto.Message, error) {
 				if hung[member] {
 					return &kvdpb.ReachedResponse{HungMillis: 9000, Unsound: []uint64{1, 2}}, nil
 				}

@@ -56,8 +56,8 @@ func (j *problemFinder) found(p *kvdpb.Problem) { j.problems = append(j.problems
 // leaveToHosts replaces p's advice with a referral to the host cluster's administrator if this
 // cluster is a tenant. A tenant's users cannot start or remove members.
 func (j *problemFinder) leaveToHosts(p *kvdpb.Problem) {
-	if j.to != suggest.Host {
-		p.Advice, p.Command = suggest.AskHostAdministrator, ""
+	if j.to != suggest.HostCluster {
+		p.Advice, p.Command = suggest.ContactHostAdministrator, ""
 	}
 }
 
@@ -85,8 +85,8 @@ func (j *problemFinder) cluster() {
 func (j *problemFinder) electionAdvice(duration string) string {
 	if len(j.k.hung) > 0 {
 		remedy := "restore the hung disks or start the members that are down"
-		if j.to != suggest.Host {
-			remedy = suggest.AskHostAdministrator
+		if j.to != suggest.HostCluster {
+			remedy = suggest.ContactHostAdministrator
 		}
 		return fmt.Sprintf("no election can finish, because hung disks (%s) leave too few replicas for quorum: %s, and check again",
 			strings.Join(j.k.hung, ", "), remedy)
@@ -450,10 +450,10 @@ const (
 // quotaSetting returns the name of the setting that limits the store size, and advice on how to
 // raise it.
 func (j *problemFinder) quotaSetting() (name, raise string) {
-	if j.to == suggest.Host {
+	if j.to == suggest.HostCluster {
 		return "--quota-backend-bytes", "raise the quota (--quota-backend-bytes)"
 	}
-	return "the tenant's limit --bytes", "raise the quota (`" + suggest.Host.Command("tenant set %s --bytes SIZE", j.to) + "` in the host cluster)"
+	return "the tenant's limit --bytes", "raise the quota (`" + suggest.HostCluster.Command("tenant set %s --bytes SIZE", j.to) + "` in the host cluster)"
 }
 
 // quotaAdvice says how to get a member's store below its quota. It advises compaction, which

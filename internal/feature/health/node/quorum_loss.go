@@ -38,7 +38,8 @@ func lossOf(v *clusterstate.View, groups []safety.Group, up map[uint64]bool) (l 
 		removed := 0
 		for _, voter := range g.Voters {
 			if !up[voter.Member] {
-				if down = append(down, voter.Member); isRemoved(v, voter.Member) {
+				down = append(down, voter.Member)
+				if isRemoved(v, voter.Member) {
 					removed++
 				}
 			}
@@ -84,17 +85,17 @@ func (l quorumLoss) firstStep() string {
 
 // planCommand returns the command that shows the plan of a recovery and changes nothing.
 func (l quorumLoss) planCommand() string {
-	return suggest.Host.Command("recover --lost %s --dry-run", strings.Join(l.down, ","))
+	return suggest.HostCluster.Command("recover --lost %s --dry-run", strings.Join(l.down, ","))
 }
 
 const saveSnapshot = "snapshot save snapshots/"
 
 // adviseOnLostCluster sets the advice for the loss of the placement group's quorum.
 func (j *problemFinder) adviseOnLostCluster(p *kvdpb.Problem) {
-	p.Advice, p.Command = suggest.AskHostAdministrator, j.to.Command(saveSnapshot)
-	if loss := j.k.loss; j.to == suggest.Host && len(loss.down) > 0 {
+	p.Advice, p.Command = suggest.ContactHostAdministrator, j.to.Command(saveSnapshot)
+	if loss := j.k.loss; j.to == suggest.HostCluster && len(loss.down) > 0 {
 		p.Advice = fmt.Sprintf("%s, check what a recovery would keep with `%s`", loss.firstStep(), loss.planCommand())
-	} else if j.to == suggest.Host {
+	} else if j.to == suggest.HostCluster {
 		p.Advice = loss.firstStep() + ", follow docs/recovery.md"
 	}
 	p.Advice += "; first, save a snapshot of the surviving data"
@@ -103,10 +104,10 @@ func (j *problemFinder) adviseOnLostCluster(p *kvdpb.Problem) {
 // adviseOnLostShards sets the advice for shards or tenants that have lost quorum.
 func (j *problemFinder) adviseOnLostShards(p *kvdpb.Problem) {
 	loss := j.k.loss
-	if j.to != suggest.Host || len(loss.startable)+len(loss.removed) == 0 {
+	if j.to != suggest.HostCluster || len(loss.startable)+len(loss.removed) == 0 {
 		p.Advice, p.Command = "to see which members hold the replicas, run", j.to.Command("shard list")
-		if j.to != suggest.Host {
-			p.Advice = suggest.AskHostAdministrator + "; " + p.Advice
+		if j.to != suggest.HostCluster {
+			p.Advice = suggest.ContactHostAdministrator + "; " + p.Advice
 		}
 		return
 	}

@@ -53,7 +53,7 @@ func (r routes) try(ctx context.Context, shards []uint64) (failed []*kvdpb.Faile
 func (r routes) retry(
 	ctx context.Context, id uint64, attempt func(context.Context, *kvdpb.Descriptor) *kvdpb.FailedRoute,
 ) (failure *kvdpb.FailedRoute) {
-	for delay := backoff.New(firstRetry, handoverTimeout/5); ; {
+	for delay := backoff.NewBackoff(firstRetry, handoverTimeout/5); ; {
 		d := r.shard(id)
 		if d == nil || d.Phase != kvdpb.Descriptor_LIVE || d.Merge != nil {
 			return nil

@@ -49,7 +49,8 @@ func (h *Health) awaitShards() error {
 		if verdict != nil && ctx.Err() != nil {
 			return verdict // the timeout interrupted this query, so use the previous result
 		}
-		if verdict = err; err == nil {
+		verdict = err
+		if err == nil {
 			verdict = unserved(slices.Clone(infos), h.c.Alive)
 		}
 		if verdict == nil {
@@ -70,7 +71,7 @@ func (h *Health) awaitShards() error {
 func (h *Health) awaitApplied(ctx context.Context, infos []router.ShardInfo) error {
 	for _, i := range infos {
 		r, ok := h.c.Manager.Replica(i.Descriptor.Shard)
-		if !ok || i.Descriptor.VoterOn(h.c.Member) == nil || h.c.Manager.Harmed(r.Shard()) || h.paused(r.Shard()) {
+		if !ok || i.Descriptor.VoterOn(h.c.Member) == nil || h.c.Manager.Corrupt(r.Shard()) || h.paused(r.Shard()) {
 			continue
 		}
 		if err := r.AwaitApplied(ctx, i.Status.AppliedIndex); err != nil && ctx.Err() != nil {
@@ -119,11 +120,11 @@ func (h *Health) settledShards(ctx context.Context) ([]router.ShardInfo, uint64,
 // and updates infos with the reports of the new owners. It returns when no such shard is left or
 // ctx ends.
 func awaitOwners(
-	ctx context.Context, infos []router.ShardInfo, alive func(member uint64) bool, ask func([]*kvdpb.Descriptor) []router.ShardInfo,
+	ctx context.Context, infos []router.ShardInfo, alive func(member uint64) bool, query func([]*kvdpb.Descriptor) []router.ShardInfo,
 ) {
 	served := func(info router.ShardInfo) bool { return shard.Phase(info.Status.GetPhase()).Serves() }
 	down := func(r *kvdpb.Replica) bool { return !alive(r.Member) }
-	delay := backoff.New(firstRetry, handoverTimeout/5)
+	delay := backoff.NewBackoff(firstRetry, handoverTimeout/5)
 	for {
 		var at []int
 		var again []*kvdpb.Descriptor
@@ -135,7 +136,7 @@ func awaitOwners(
 		if len(again) == 0 || !delay.Wait(ctx) {
 			return
 		}
-		for i, info := range ask(again) {
+		for i, info := range query(again) {
 			if served(info) {
 				infos[at[i]].Status = info.Status
 			}

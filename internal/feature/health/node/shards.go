@@ -51,7 +51,8 @@ type shardList struct {
 }
 
 func (l *shardList) add(id uint64) {
-	if l.count++; len(l.ids) < maxShards {
+	l.count++
+	if len(l.ids) < maxShards {
 		l.ids = append(l.ids, id)
 	}
 }

@@ -32,7 +32,7 @@ type pendingStep struct {
 
 func pendingSteps(v *clusterstate.View) (all []pendingStep) {
 	for _, m := range v.Departing {
-		left := [2]uint64{uint64(clusterstate.ReplicasOn(v.Map.All(), m.Id)), uint64(v.SeatsOn(m.Id))}
+		left := [2]uint64{uint64(clusterstate.ReplicasOn(v.Map.All(), m.Id)), uint64(v.TenantMembersOn(m.Id))}
 		all = append(all, pendingStep{member: m.Id, progress: left})
 	}
 	return append(all, shardSteps(v)...)
@@ -129,19 +129,19 @@ func (step pendingStep) problem(v *clusterstate.View, to suggest.Cluster, age ti
 		return p
 	}
 	p.What = fmt.Sprintf("the removal of %s has made no progress for %d minutes: ", name(step.member), int(age.Minutes()))
-	switch replicas, seats := step.progress[0], step.progress[1]; {
+	switch replicas, tenantMembers := step.progress[0], step.progress[1]; {
 	case replicas > 0 && !clusterstate.OrDefault(v.Settings.Repair, true):
 		p.What += fmt.Sprintf("it still holds %d shard replicas, and the setting repair is off", replicas)
 		p.Advice, p.Command = "keep its data, and turn repair on with", to.Command("cluster settings reset repair")
-	case replicas+seats > 0 && isRemoved(v, step.member) && !alive(step.member):
-		p.What += fmt.Sprintf("%d shard replicas and %d tenant members have not been replaced", replicas, seats)
+	case replicas+tenantMembers > 0 && isRemoved(v, step.member) && !alive(step.member):
+		p.What += fmt.Sprintf("%d shard replicas and %d tenant members have not been replaced", replicas, tenantMembers)
 		p.Advice, p.Command = "a replacement needs quorum and disk space, so fix the other problems first; to find the shards, run",
 			to.Command("shard list")
 	case replicas > 0:
 		p.What += fmt.Sprintf("it still holds %d shard replicas", replicas)
 		p.Advice, p.Command = "keep its data and start any members that are down; to find the shards, run", to.Command("shard list")
-	case seats > 0:
-		p.What += fmt.Sprintf("it still holds members of %d tenants", seats)
+	case tenantMembers > 0:
+		p.What += fmt.Sprintf("it still holds members of %d tenants", tenantMembers)
 		p.Advice, p.Command = "keep its data and start any members that are down; to find the tenants, run", to.Command("tenant list --deleted")
 	default:
 		p.What += "it is still a member of the placement group"

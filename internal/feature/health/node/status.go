@@ -32,17 +32,17 @@ type scope struct {
 func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of scope) (*kvdpb.StatusResponse, error) {
 	var ofTenants, warnings []*kvdpb.Problem
 	var copies map[uint64]bool
-	var asking sync.WaitGroup
-	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
+	var querying sync.WaitGroup
+	querying.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
 	depth := safety.Depth{Tenants: !of.quick, Routes: !of.idle}
 	var addCapacity capacityDescriber
 	if !of.quick {
 		measured := sync.OnceValue(func() *replication.Space { return h.measureData(ctx) })
-		asking.Go(func() { measured() })
+		querying.Go(func() { measured() })
 		addCapacity = func(status *kvdpb.StatusResponse) spaceLimits { return h.addCapacity(status, measured()) }
 	}
 	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, depth, addCapacity)
-	asking.Wait()
+	querying.Wait()
 	if err != nil {
 		return nil, err
 	}
@@ -92,14 +92,14 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 		resp.Alarms = append(slices.Clip(resp.Alarms), a)
 		resp.Problems = slices.Insert(resp.Problems, 0, &kvdpb.Problem{
 			Kind: kvdpb.Problem_ALARM_NO_SPACE, MemberId: a.Member,
-			Advice: suggest.AskHostAdministrator + "; the alarm ends when the host has free disk space",
+			Advice: suggest.ContactHostAdministrator + "; the alarm ends when the host has free disk space",
 			What: fmt.Sprintf("alarm NOSPACE of %s: writes are rejected because the host's disk is nearly full",
 				safety.Name(h.c.Placement.View(), a.Member)),
 		})
 	}
 	for _, p := range resp.Problems {
 		if p.Kind == kvdpb.Problem_DISK_NEARLY_FULL { // the command may contain a path of the host
-			p.Advice, p.Command = suggest.AskHostAdministrator, ""
+			p.Advice, p.Command = suggest.ContactHostAdministrator, ""
 		}
 	}
 	resp.Problems = append(resp.Problems, h.stalledOperations(shardSteps, resp, nil)...)
@@ -122,20 +122,20 @@ func hideHostDetails(resp *kvdpb.StatusResponse) {
 	for _, m := range health.AllMembers(resp) {
 		for _, c := range m.Report.GetCopies() {
 			if c.Waiting != "" {
-				c.Waiting = remote.Hidden
+				c.Waiting = remote.HiddenFromTenants
 			}
 		}
 		for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
 			for _, text := range []*string{&r.Target, &r.Error, &r.Problem} {
 				if *text != "" {
-					*text = remote.Hidden
+					*text = remote.HiddenFromTenants
 				}
 			}
 		}
 	}
 	for _, p := range resp.Problems {
 		if p.Kind == kvdpb.Problem_BACKUP_BEHIND {
-			p.What, p.Advice, p.Command = "the continuous backup of this tenant is behind or failing", suggest.AskHostAdministrator, ""
+			p.What, p.Advice, p.Command = "the continuous backup of this tenant is behind or failing", suggest.ContactHostAdministrator, ""
 		}
 	}
 }

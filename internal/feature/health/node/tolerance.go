@@ -15,7 +15,7 @@ import (
 )
 
 func setReplicasCommand(n int) string {
-	return suggest.Host.Command("cluster settings set replicas %d", n)
+	return suggest.HostCluster.Command("cluster settings set replicas %d", n)
 }
 
 // tolerance computes how many more members can fail before writes stop. A low number is not
@@ -59,7 +59,7 @@ func tolerance(p *safety.Picture) (*kvdpb.FaultTolerance, layout) {
 func lostQuorum(g safety.Group) bool {
 	absent := safety.Members{}
 	for _, v := range g.Voters {
-		if v.Standing == safety.Absent {
+		if v.State == safety.Absent {
 			absent[v.Member] = true
 		}
 	}
@@ -69,7 +69,7 @@ func lostQuorum(g safety.Group) bool {
 // spareVoters returns how many members can fail before a Raft group stops accepting writes. It
 // assumes the worst case: every member that fails is a healthy, up-to-date voter of the group.
 func spareVoters(g safety.Group) (n uint32) {
-	healthy := slices.DeleteFunc(slices.Clone(g.Voters), func(v safety.Voter) bool { return v.Standing != safety.Current || v.Moving })
+	healthy := slices.DeleteFunc(slices.Clone(g.Voters), func(v safety.Voter) bool { return v.State != safety.Current || v.Moving })
 	for int(n) < len(healthy) && survivesAny(g, n+1, healthy, safety.Members{}) {
 		n++
 	}
@@ -85,7 +85,8 @@ func survivesAny(g safety.Group, n uint32, candidates []safety.Voter, gone safet
 	for i, v := range candidates {
 		gone[v.Member] = true
 		survives := survivesAny(g, n-1, candidates[i+1:], gone)
-		if delete(gone, v.Member); !survives {
+		delete(gone, v.Member)
+		if !survives {
 			return false
 		}
 	}
@@ -112,8 +113,8 @@ func (l layout) advice(to suggest.Cluster, limits spaceLimits) (advice, command 
 	if l.lostQuorum {
 		return "", "" // no replica can be added until quorum is restored
 	}
-	if advice, command = l.hostAdvice(limits); advice != "" && to != suggest.Host {
-		return "if this persists, " + suggest.AskHostAdministrator, ""
+	if advice, command = l.hostAdvice(limits); advice != "" && to != suggest.HostCluster {
+		return "if this persists, " + suggest.ContactHostAdministrator, ""
 	}
 	return advice, command
 }
@@ -136,7 +137,7 @@ func (l layout) hostAdvice(limits spaceLimits) (advice, command string) {
 		return fmt.Sprintf("only %d members vote: start any member that was added, or add members to the smaller zones, "+
 			"because no zone is given half of the votes", l.voters), ""
 	case tolerates(l.cluster) < possible && !clusterstate.OrDefault(l.view.Settings.Repair, true):
-		return "replicas are added automatically once the repair setting is on", suggest.Host.Command("cluster settings reset repair")
+		return "replicas are added automatically once the repair setting is on", suggest.HostCluster.Command("cluster settings reset repair")
 	case tolerates(l.cluster) < possible && len(limits.weakShards) > 0:
 		return limits.missingReplicasAdvice(), ""
 	case tolerates(l.cluster) < possible:
@@ -148,7 +149,7 @@ func (l layout) hostAdvice(limits spaceLimits) (advice, command string) {
 	case tolerates(l.tenants) < possible && limits.weakTenants:
 		return limits.missingReplicasAdvice(), ""
 	case tolerates(l.tenants) < possible:
-		return "tenants get more members automatically while all hosts are up; to see their members, run", suggest.Host.Command("tenant list")
+		return "tenants get more members automatically while all hosts are up; to see their members, run", suggest.HostCluster.Command("tenant list")
 	case tolerates(min(l.cluster, l.tenants)) < tolerates(l.members):
 		return "kvd is designed to survive two simultaneous failures; members beyond five add capacity. Replace failed members promptly", ""
 	}

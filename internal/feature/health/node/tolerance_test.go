@@ -15,9 +15,9 @@ import (
 // a is absent, and m is current but being added or removed.
 func groupOf(tenant, voters string) safety.Group {
 	g := safety.Group{Tenant: tenant}
-	standings := map[rune]safety.Standing{'c': safety.Current, 'm': safety.Current, 'b': safety.Behind}
+	standings := map[rune]safety.State{'c': safety.Current, 'm': safety.Current, 'b': safety.Behind}
 	for i, letter := range voters {
-		g.Voters = append(g.Voters, safety.Voter{Member: uint64(i) + 1, Standing: standings[letter], Moving: letter == 'm'})
+		g.Voters = append(g.Voters, safety.Voter{Member: uint64(i) + 1, State: standings[letter], Moving: letter == 'm'})
 	}
 	return g
 }

@@ -15,7 +15,7 @@ import (
 
 // waitingCopies lists the copies that the scheduler cannot start for lack of space.
 type waitingCopies struct {
-	shards  []scheduling.Wait
+	shards  []scheduling.WaitingCopy
 	tenants []string
 	// weakShards and weakTenants say which of them lack a replica, even counting the members that
 	// are briefly down or are being removed.
@@ -39,7 +39,7 @@ func findWaitingCopies(snap *scheduler.Snapshot, space *replication.Space) (w wa
 		return v.Peer(id) != nil && !down || v.Member(id) != nil && !snap.Gone(id)
 	}
 	if len(space.Shards) > 0 { // see measureData
-		plan := snap.Plan()
+		plan := snap.ShardPlan()
 		plan.Space = func() *replication.Space { return space }
 		w.shards = plan.Waiting()
 	}
@@ -49,7 +49,7 @@ func findWaitingCopies(snap *scheduler.Snapshot, space *replication.Space) (w wa
 		}
 	}
 	if v.TenantsNeedSpace() {
-		tenants := snap.Seating()
+		tenants := snap.TenantPlan()
 		tenants.Capacity = v.Capacity(space)
 		w.addTenants(tenants, serves)
 	}
@@ -57,14 +57,14 @@ func findWaitingCopies(snap *scheduler.Snapshot, space *replication.Space) (w wa
 }
 
 // addTenants adds the tenants that need a member for which no host has the space.
-func (w *waitingCopies) addTenants(plan *seating.Plan, serves func(host uint64) bool) {
+func (w *waitingCopies) addTenants(plan *seating.TenantPlan, serves func(host uint64) bool) {
 	for _, need := range plan.Needs(false) {
-		if need.Obstacle != seating.NoSpace {
+		if need.Obstacle != seating.NoHostSpace {
 			continue
 		}
 		serving := 0
-		for _, seat := range clusterstate.Seats(need.Tenant) {
-			if seat.State != kvdpb.Seat_LEAVING && serves(seat.Host) {
+		for _, tenantMember := range clusterstate.TenantMembers(need.Tenant) {
+			if tenantMember.State != kvdpb.Seat_LEAVING && serves(tenantMember.Host) {
 				serving++
 			}
 		}
@@ -83,7 +83,7 @@ func (w waitingCopies) describe(shards uint32) string {
 		if len(w.tenants) > 1 {
 			which = fmt.Sprintf("%d tenants (for example, %s)", len(w.tenants), w.tenants[0])
 		}
-		parts = append(parts, "copies of "+which+" cannot start: "+seating.NoSpace)
+		parts = append(parts, "copies of "+which+" cannot start: "+seating.NoHostSpace)
 	}
 	return strings.Join(parts, "; ")
 }

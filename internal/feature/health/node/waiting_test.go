@@ -63,11 +63,11 @@ func TestStatusAdvisesTurningRepairOnForMissingReplicas(t *testing.T) {
 func TestStatusDoesNotAdviseWaitingForCopiesThatCannotStart(t *testing.T) {
 	describe := func(w waitingCopies, replicas int) *kvdpb.StatusResponse {
 		return describeThinShard(viewOf(3), func(s *kvdpb.StatusResponse) spaceLimits {
-			return describeCapacity(s, capacity.New(capacity.Layout{}, replication.NewSpace()), replicas, w)
+			return describeCapacity(s, capacity.NewCapacity(capacity.Layout{}, replication.NewSpace()), replicas, w)
 		})
 	}
 	const remedy, lower = "delete keys and compact", "kvctl cluster settings set replicas 3"
-	handover := waitingCopies{shards: []scheduling.Wait{{Shard: 2, Reason: "no space"}}}
+	handover := waitingCopies{shards: []scheduling.WaitingCopy{{Shard: 2, Reason: "no space"}}}
 	repair := waitingCopies{shards: handover.shards, weakShards: []uint64{2}}
 
 	s := describe(repair, 3)
@@ -136,8 +136,8 @@ func TestTenantWaitsOnlyIfNoHostHasTheSpace(t *testing.T) {
 			layout.Members, hosts = append(layout.Members, &kvdpb.Member{Id: id, Name: "m"}), append(hosts, seating.Host{ID: id, Alive: true})
 			space.Disks[id] = replication.Disk{Free: free}
 		}
-		plan := seating.New(hosts, layout.Tenants)
-		plan.Capacity = capacity.New(layout, space)
+		plan := seating.NewTenantPlan(hosts, layout.Tenants)
+		plan.Capacity = capacity.NewCapacity(layout, space)
 		var w waitingCopies
 		w.addTenants(plan, func(id uint64) bool { return id != 4 })
 		require.Equal(t, c.waits, len(w.tenants) > 0, name)

@@ -36,7 +36,7 @@ func (h *Health) accessWarnings(members []*kvdpb.MemberStatus) (warnings []*kvdp
 			What: fmt.Sprintf("authentication is disabled, but %s has --auth-bootstrap and will enable it at a restart",
 				safety.Name(view, h.c.Member)),
 			Advice:  "remove that setting from all members, or create the user root and the users of your clients, and run",
-			Command: suggest.Host.Command("auth enable"),
+			Command: suggest.HostCluster.Command("auth enable"),
 		})
 	}
 	return warnings
@@ -120,7 +120,7 @@ func uncheckedShards(status *kvdpb.StatusResponse) (warnings []*kvdpb.Problem) {
 			Advice: "see that member's log for the reason; the check is retried automatically",
 		}
 		if status.Tenant != "" {
-			p.Advice = suggest.AskHostAdministrator
+			p.Advice = suggest.ContactHostAdministrator
 		}
 		warnings = append(warnings, p)
 	}

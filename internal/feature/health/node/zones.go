@@ -57,7 +57,7 @@ func (r *risk) note(g *safety.Group, zone safety.Members) {
 	for _, v := range g.Voters {
 		if zone[v.Member] {
 			inside++
-		} else if v.Standing != safety.Current {
+		} else if v.State != safety.Current {
 			r.absent = true
 		}
 	}

@@ -49,9 +49,9 @@ func TestStatusReportsImpactOfLosingEachZone(t *testing.T) {
 			for i, members := range []string{c.voters, c.replicas} {
 				g := safety.Group{ID: placement.Shard + uint64(i)}
 				for _, digit := range members {
-					v := safety.Voter{Member: uint64(digit - '0'), Standing: safety.Current}
+					v := safety.Voter{Member: uint64(digit - '0'), State: safety.Current}
 					if v.Member == c.down {
-						v.Standing = safety.Absent
+						v.State = safety.Absent
 					}
 					g.Voters = append(g.Voters, v)
 				}

@@ -48,7 +48,7 @@ func (s Sources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb
 	for _, m := range l.Members {
 		resp.Members = append(resp.Members, &kvdpb.MemberVersion{
 			MemberId: m.Member.Id, Name: m.Member.Name, Version: m.Version, Connected: m.Err == nil,
-			NewestLevel: uint32(m.Newest), StampedLevel: uint32(m.Stamped),
+			NewestLevel: uint32(m.Newest), StampedLevel: uint32(m.Recorded),
 		})
 	}
 	return resp, nil

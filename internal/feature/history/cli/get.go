@@ -50,7 +50,7 @@ status). A compacted state needs the root role. The time and revision that were 
 			return
 		}
 		if err := getPast(cmd, global, at, func() { now(cmd, args) }); err != nil {
-			cobrautl.ExitWithError(exitcode.Of(err), err)
+			cobrautl.ExitWithError(exitcode.ExitCodeOf(err), err)
 		}
 	}
 	return get
@@ -61,7 +61,7 @@ status). A compacted state needs the root role. The time and revision that were 
 func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get func()) error {
 	rev := cmd.Flag("rev")
 	if at != "" && rev.Changed {
-		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--at and --rev cannot be combined: give one"))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("--at and --rev cannot be combined: give one"))
 	}
 	client, err := cli.ConnectQuietly(cmd, global)
 	if err != nil {
@@ -73,13 +73,13 @@ func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get fun
 	history := kvdpb.NewHistoryClient(client.ActiveConnection())
 	var m *kvdpb.HistoryMoment
 	if at != "" {
-		m, err = findMoment(ctx, history, at, "--rev", time.Now())
+		m, err = findPointInTime(ctx, history, at, "--rev", time.Now())
 	} else {
-		m, err = compactedMoment(ctx, history, rev.Value.String())
+		m, err = compactedPointInTime(ctx, history, rev.Value.String())
 	}
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errNoHistory)
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errNoHistory)
 	case err != nil:
 		return cli.ExplainError(err)
 	case m == nil:
@@ -88,7 +88,7 @@ func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get fun
 	}
 	words := fmt.Sprintf("revision %d", m.Revision)
 	if m.UnixMillis > 0 {
-		words = fmt.Sprintf("%s, %s", output.Time(time.UnixMilli(m.UnixMillis)), words)
+		words = fmt.Sprintf("%s, %s", output.FormatTime(time.UnixMilli(m.UnixMillis)), words)
 	}
 	if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "As of %s:\n", words); err != nil {
 		return err
@@ -99,10 +99,10 @@ func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get fun
 	return throughSocket(cmd, global, &pastKV{client: client, history: history}, get)
 }
 
-// compactedMoment returns the revision and its timestamp if the revision is compacted but still
+// compactedPointInTime returns the revision and its timestamp if the revision is compacted but still
 // retained, so that only kvd's History service can read it. Otherwise it returns nil, and the read
 // goes to etcd's API.
-func compactedMoment(ctx context.Context, history kvdpb.HistoryClient, text string) (*kvdpb.HistoryMoment, error) {
+func compactedPointInTime(ctx context.Context, history kvdpb.HistoryClient, text string) (*kvdpb.HistoryMoment, error) {
 	revision, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || revision <= 0 {
 		return nil, nil

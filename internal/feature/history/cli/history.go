@@ -59,7 +59,7 @@ JSON output then lists these revisions in "changes".`,
 			if prefix {
 				return runPrefixHistory(cmd, global, args, before, limit)
 			}
-			key, err := parse.Key(args[0], false)
+			key, err := parse.ParseKey(args[0], false)
 			if err != nil {
 				return err
 			}
@@ -83,7 +83,7 @@ JSON output then lists these revisions in "changes".`,
 }
 
 func runPrefixHistory(cmd *cobra.Command, global *command.GlobalFlags, args []string, before int64, limit int) error {
-	prefix, err := parse.Prefix(args)
+	prefix, err := parse.ParsePrefix(args)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func showMillis(ms int64) string {
 	if ms <= 0 {
 		return "?"
 	}
-	return output.Time(time.UnixMilli(ms))
+	return output.FormatTime(time.UnixMilli(ms))
 }
 
 func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
@@ -130,7 +130,7 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 		if v.Lease != 0 {
 			lease = fmt.Sprintf("%016x", v.Lease)
 		}
-		fmt.Fprintf(columns, "%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", when, v.GetMoment().GetRevision(), what, v.Version, output.Size(v.ValueBytes), lease,
+		fmt.Fprintf(columns, "%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", when, v.GetMoment().GetRevision(), what, v.Version, output.FormatSize(v.ValueBytes), lease,
 			showWriter(v.Writer), output.OneLine(v.GetWriter().GetAddress()))
 	}
 	switch {
@@ -149,7 +149,7 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 func showWriter(w *kvdpb.HistoryWriter) string {
 	who := ""
 	if user := w.GetUser(); user != "" {
-		who = output.Key([]byte(user))
+		who = output.FormatKey([]byte(user))
 	}
 	if cause := w.GetCause(); cause != kvdpb.HistoryWriter_CLIENT {
 		who += " (" + strings.ToLower(strings.ReplaceAll(cause.String(), "_", " ")) + ")"
@@ -157,11 +157,11 @@ func showWriter(w *kvdpb.HistoryWriter) string {
 	return strings.TrimSpace(who)
 }
 
-// findMoment returns the revision that was current at the time given in text. If the time is
+// findPointInTime returns the revision that was current at the time given in text. If the time is
 // ambiguous, the error lists the candidate revisions. byRevision is the flag, such as --rev, that
 // the error suggests for selecting one of them.
-func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevision string, now time.Time) (*kvdpb.HistoryMoment, error) {
-	times, err := parse.TimeCandidates(text, now)
+func findPointInTime(ctx context.Context, history kvdpb.HistoryClient, text, byRevision string, now time.Time) (*kvdpb.HistoryMoment, error) {
+	times, err := parse.ParseTimeCandidates(text, now)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevisi
 				}
 			}
 		case codes.OutOfRange:
-			return nil, fmt.Errorf("%s: %s", output.Time(t), strings.TrimPrefix(status.Convert(err).Message(), "kvd: "))
+			return nil, fmt.Errorf("%s: %s", output.FormatTime(t), strings.TrimPrefix(status.Convert(err).Message(), "kvd: "))
 		default:
 			return nil, err
 		}
@@ -188,7 +188,7 @@ func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevisi
 	}
 	var lines strings.Builder
 	for _, m := range moments {
-		fmt.Fprintf(&lines, "\n  %s %d  %s", byRevision, m.Revision, output.Time(time.UnixMilli(m.UnixMillis).In(now.Location())))
+		fmt.Fprintf(&lines, "\n  %s %d  %s", byRevision, m.Revision, output.FormatTime(time.UnixMilli(m.UnixMillis).In(now.Location())))
 	}
 	return nil, fmt.Errorf("%w. Choose one:%s", parse.ErrAmbiguousTime, lines.String())
 }

@@ -151,7 +151,7 @@ func (h *prefixHistory) show(w io.Writer, cluster suggest.Cluster, prefix []byte
 	fmt.Fprintln(columns, "TIME\tREVISION\tCREATED\tCHANGED\tDELETED\tWHO\tFROM\tFIRST KEY")
 	for _, c := range h.Changes {
 		fmt.Fprintf(columns, "%s\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n", showMillis(c.UnixMillis), c.Revision, c.Created, c.Changed, c.Deleted,
-			showWriter(c.writer), output.OneLine(c.Address), output.Key(c.FirstKey))
+			showWriter(c.writer), output.OneLine(c.Address), output.FormatKey(c.FirstKey))
 	}
 	switch {
 	case h.Next > 0:

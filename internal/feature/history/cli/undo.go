@@ -67,11 +67,11 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 		GroupID: cli.RecoveryGroupID,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := u.selectKeys(args); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			u.out, u.messages, u.in = cmd.OutOrStdout(), cmd.ErrOrStderr(), cmd.InOrStdin()
 			if err := u.check(); err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			conn, closer, err := connect(cmd)
 			if err != nil {
@@ -85,7 +85,7 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 			case "json":
 				u.asJSON = true
 			default:
-				return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+				return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 			}
 			if u.from == "" {
 				return u.run(cmd.Context())
@@ -119,7 +119,7 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 
 // selectKeys stores the keys that the arguments select in u.req.
 func (u *undoRun) selectKeys(args []string) error {
-	key, err := parse.Prefix(args)
+	key, err := parse.ParsePrefix(args)
 	switch {
 	case err != nil:
 		return err
@@ -133,7 +133,7 @@ func (u *undoRun) selectKeys(args []string) error {
 		u.req.RangeStart, u.req.RangeEnd = key, []byte{0}
 	case len(args) > 1:
 		u.req.RangeStart = key
-		u.req.RangeEnd, err = parse.Key(args[1], false)
+		u.req.RangeEnd, err = parse.ParseKey(args[1], false)
 	default:
 		u.req.Key = key
 	}
@@ -146,7 +146,7 @@ func (u *undoRun) check() error {
 		if text == "" {
 			continue
 		}
-		if _, err := parse.TimeCandidates(text, u.now()); err != nil {
+		if _, err := parse.ParseTimeCandidates(text, u.now()); err != nil {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (u *undoRun) check() error {
 		return errors.New("a time and a revision cannot be combined for the same point: give one")
 	case u.req.To < 0:
 		return fmt.Errorf("--to-rev %d is not a valid revision", u.req.To)
-	case u.from == "" && (u.backup.Line != "" || len(u.backup.Identities) > 0):
+	case u.from == "" && (u.backup.Timeline != "" || len(u.backup.Identities) > 0):
 		return errors.New("--timeline and --identity need --from")
 	case u.req.Until < 0 || u.from == "" && u.req.Until > 0 && u.req.Until < u.req.To:
 		return fmt.Errorf("--until-rev %d is before --to-rev %d", u.req.Until, u.req.To)

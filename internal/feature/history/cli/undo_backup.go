@@ -24,9 +24,9 @@ import (
 
 // runFromBackup runs an undo whose earlier state is read from a backup.
 func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
-	at, err := parse.Time(u.to, u.now())
+	at, err := parse.ParseTime(u.to, u.now())
 	if err != nil {
-		return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	u.backup.IntoTenant = true
 	b, wanted, err := u.backup.Resolve(ctx, u.from, string(u.cluster), archive.Point{Time: at, Revision: u.req.To}, u.messages)
@@ -34,14 +34,14 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 		return err
 	}
 	// The command that resumes an interrupted undo must read the same timeline.
-	u.from, u.backup.Line = b.Where.String(), wanted.Catalog.Line.String()
+	u.from, u.backup.Timeline = b.Where.String(), wanted.Catalog.Timeline.String()
 	u.req.To, wanted.Prefix = wanted.Revision, commonPrefix(u.req)
 	until, err := u.untilInBackup(ctx, wanted)
 	if err != nil {
 		return err
 	}
 	if !at.IsZero() {
-		u.understood = output.Time(at)
+		u.understood = output.FormatTime(at)
 	}
 	fmt.Fprintf(u.messages, "Reading revision %d from the backup.\n", wanted.Revision)
 	past, err := archive.ReadPast(ctx, wanted, cli.TempDir())
@@ -50,7 +50,8 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 	}
 	defer func() { err = errors.Join(err, past.Close()) }()
 	calls := &backupUndo{client: kvdpb.NewUndoClient(conn), past: past, messages: u.messages}
-	if u.client = calls; until == nil {
+	u.client = calls
+	if until == nil {
 		return u.run(ctx)
 	}
 	later, err := archive.ReadPast(ctx, *until, cli.TempDir())
@@ -68,7 +69,7 @@ func (u *undoRun) fromFlags() string {
 	if u.from == "" {
 		return ""
 	}
-	flags := " --from " + output.ShellWord(u.from) + " --timeline " + u.backup.Line
+	flags := " --from " + output.ShellWord(u.from) + " --timeline " + u.backup.Timeline
 	for _, path := range u.backup.Identities {
 		flags += " --identity " + output.ShellWord(path)
 	}
@@ -90,9 +91,9 @@ func (u *backupUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...g
 	if err != nil {
 		return nil, err
 	}
-	m, err := call.answer()
+	m, err := call.response()
 	if k, ok := u.past.(*keptSince); ok && err == nil && k.kept > 0 {
-		fmt.Fprintf(u.messages, "Left as it is: %s that changed again after --until.\n", output.Count(k.kept, "key"))
+		fmt.Fprintf(u.messages, "Left as it is: %s that changed again after --until.\n", output.FormatCount(k.kept, "key"))
 	}
 	return m.GetPlan(), err
 }
@@ -101,12 +102,12 @@ func (u *backupUndo) Differences(
 	ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error) {
 	call, err := u.begin(ctx, kvdpb.UndoFromBackupRequest_DIFFERENCES, req, opts)
-	return &answers[kvdpb.UndoDifferences]{call, (*kvdpb.UndoFromBackupResponse).GetDifferences}, err
+	return &responses[kvdpb.UndoDifferences]{call, (*kvdpb.UndoFromBackupResponse).GetDifferences}, err
 }
 
 func (u *backupUndo) Write(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoProgress], error) {
 	call, err := u.begin(ctx, kvdpb.UndoFromBackupRequest_WRITE, req, opts)
-	return &answers[kvdpb.UndoProgress]{call, (*kvdpb.UndoFromBackupResponse).GetProgress}, err
+	return &responses[kvdpb.UndoProgress]{call, (*kvdpb.UndoFromBackupResponse).GetProgress}, err
 }
 
 func (u *backupUndo) begin(ctx context.Context, step kvdpb.UndoFromBackupRequest_Step, req *kvdpb.UndoRequest, opts []grpc.CallOption) (*backupCall, error) {
@@ -131,9 +132,9 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupRequest) error {
 	return nil // the server has ended the call, and Recv returns the reason
 }
 
-// answer receives from the stream until it gets a message that is not a request for a page of keys,
+// response receives from the stream until it gets a message that is not a request for a page of keys,
 // and returns that message. It responds to each page request with keys from the backup.
-func (c *backupCall) answer() (*kvdpb.UndoFromBackupResponse, error) {
+func (c *backupCall) response() (*kvdpb.UndoFromBackupResponse, error) {
 	for {
 		m, err := c.Recv()
 		if err != nil || m.GetWanted() == nil {
@@ -149,15 +150,15 @@ func (c *backupCall) answer() (*kvdpb.UndoFromBackupResponse, error) {
 	}
 }
 
-// answers adapts a backupCall to a stream of responses of type T.
-type answers[T any] struct {
+// responses adapts a backupCall to a stream of responses of type T.
+type responses[T any] struct {
 	*backupCall
 	of func(*kvdpb.UndoFromBackupResponse) *T
 }
 
 // Recv implements grpc.ServerStreamingClient.
-func (a *answers[T]) Recv() (*T, error) {
-	m, err := a.answer()
+func (a *responses[T]) Recv() (*T, error) {
+	m, err := a.response()
 	if err != nil {
 		return nil, err
 	}
@@ -184,9 +185,9 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	if u.until == "" && u.req.Until == 0 {
 		return nil, nil
 	}
-	at, err := parse.Time(u.until, u.now())
+	at, err := parse.ParseTime(u.until, u.now())
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	reach, err := u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
 	switch {
@@ -200,7 +201,7 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	case err != nil:
 		return nil, fmt.Errorf("--until is older than the cluster's history, and cannot be read from the backup: %w", err)
 	case until.Revision < to.Revision:
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--until is before --to"))
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("--until is before --to"))
 	}
 	// The cluster's history no longer has the --until revision, so the request uses the cluster's
 	// current revision as the end of the undo instead. Record that revision now, so that all steps
@@ -265,7 +266,8 @@ func (k *keptSince) Page(first bool) (keys []*kvdpb.HistoryKey, _ error) {
 		then, until, now := row[0], row[1], row[2]
 		result := then
 		if until.GetModRevision() != now.GetModRevision() || !bytes.Equal(until.GetValue(), now.GetValue()) {
-			if result = now; !sameValue(then, until) && !sameValue(then, now) {
+			result = now
+			if !sameValue(then, until) && !sameValue(then, now) {
 				k.kept++
 			}
 		}

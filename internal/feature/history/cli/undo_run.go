@@ -77,7 +77,7 @@ func (u *undoRun) asks() bool {
 }
 
 func (u *undoRun) run(ctx context.Context) error {
-	if err := u.findMoments(ctx); err != nil {
+	if err := u.findPointsInTime(ctx); err != nil {
 		return err
 	}
 	plan, err := u.plan(ctx)
@@ -118,7 +118,7 @@ func (u *undoRun) plan(ctx context.Context) (*kvdpb.UndoPlan, error) {
 		return nil, u.explain(err)
 	}
 	older := func(lack string) error {
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which "+lack))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which "+lack))
 	}
 	switch {
 	case len(u.req.RangeStart) > 0 && !plan.GetHasRange():
@@ -144,8 +144,8 @@ func (u *undoRun) checkNoLongerKeys(ctx context.Context) error {
 	case longer.NoKeys:
 		return nil
 	}
-	return exitcode.Wrap(cobrautl.ExitBadArgs,
-		fmt.Errorf("%s is not a key, but other keys start with it: to undo those, add --prefix", output.Key(u.req.Key)))
+	return exitcode.WithExitCode(cobrautl.ExitBadArgs,
+		fmt.Errorf("%s is not a key, but other keys start with it: to undo those, add --prefix", output.FormatKey(u.req.Key)))
 }
 
 // sent returns the request to send. During a rolling upgrade, the plan and the write may go to
@@ -188,8 +188,8 @@ func commonPrefix(req *kvdpb.UndoRequest) []byte {
 	return slices.Clone(start[:n])
 }
 
-// findMoments resolves the times in --to and --until to revisions.
-func (u *undoRun) findMoments(ctx context.Context) error {
+// findPointsInTime resolves the times in --to and --until to revisions.
+func (u *undoRun) findPointsInTime(ctx context.Context) error {
 	for _, one := range []struct {
 		time, flag string
 		revision   *int64
@@ -197,7 +197,7 @@ func (u *undoRun) findMoments(ctx context.Context) error {
 		if one.time == "" || one.revision == &u.req.To && u.from != "" {
 			continue
 		}
-		found, err := findMoment(ctx, u.history, one.time, one.flag, u.now())
+		found, err := findPointInTime(ctx, u.history, one.time, one.flag, u.now())
 		if err != nil {
 			return u.explain(err)
 		}
@@ -207,13 +207,13 @@ func (u *undoRun) findMoments(ctx context.Context) error {
 		}
 	}
 	if u.from == "" && u.req.Until != 0 && u.req.Until < u.req.To {
-		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--until is before --to"))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("--until is before --to"))
 	}
 	return nil
 }
 
 func (u *undoRun) show(m *kvdpb.HistoryMoment) string {
-	return output.Time(time.UnixMilli(m.UnixMillis).In(u.now().Location()))
+	return output.FormatTime(time.UnixMilli(m.UnixMillis).In(u.now().Location()))
 }
 
 // when formats the time of the target revision, if it is known. It is only informational.
@@ -233,7 +233,7 @@ var errNotWritten = errors.New("nothing was written")
 
 func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 	defer output.PauseProgress()()
-	if _, err := fmt.Fprintf(u.messages, "\nWrite %s%s? (yes/no) ", output.Count(undoKeys(plan.Total), "key"), u.inContext); err != nil {
+	if _, err := fmt.Fprintf(u.messages, "\nWrite %s%s? (yes/no) ", output.FormatCount(undoKeys(plan.Total), "key"), u.inContext); err != nil {
 		return err
 	}
 	// Read the answer in a goroutine, so that the wait can end when ctx is canceled. With --from,
@@ -270,9 +270,9 @@ func (u *undoRun) writeAll(ctx context.Context) (err error) {
 			break
 		}
 		for _, d := range some.Keys {
-			line := changeNames[d.Change] + "\t" + output.Key(d.Key)
+			line := changeNames[d.Change] + "\t" + output.FormatKey(d.Key)
 			if d.Left != "" {
-				line = "left\t" + output.Key(d.Key) + "\t" + output.OneLine(d.Left)
+				line = "left\t" + output.FormatKey(d.Key) + "\t" + output.OneLine(d.Left)
 			}
 			if _, err := lines.WriteString(line + "\n"); err != nil {
 				return err
@@ -317,7 +317,7 @@ func (u *undoRun) write(ctx context.Context) error {
 		if last.First != 0 {
 			tracker.SetOutcome("") // the error is more precise
 			err = fmt.Errorf("%w\n%d of %s were written. To finish the undo:\n  %s\nTo reverse what was written:\n  %s",
-				err, last.Written, output.Count(last.Total, "key"), finish, revertCommand(u.cluster, u.req, last))
+				err, last.Written, output.FormatCount(last.Total, "key"), finish, revertCommand(u.cluster, u.req, last))
 		}
 		return err
 	}
@@ -335,7 +335,7 @@ func (u *undoRun) write(ctx context.Context) error {
 func (u *undoRun) explain(err error) error {
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint does not support undo: it is not kvd, or runs an older release"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("the endpoint does not support undo: it is not kvd, or runs an older release"))
 	case errors.Is(err, rpctypes.ErrGRPCCompacted):
 		return fmt.Errorf("history does not reach back that far: %s shows where it begins; use --from for older states (docs/past.md)",
 			u.cluster.Command("status"))

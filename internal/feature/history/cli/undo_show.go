@@ -67,13 +67,13 @@ func whichKeys(req *kvdpb.UndoRequest) string {
 	which := "all keys"
 	switch {
 	case len(req.Key) > 0:
-		which = output.Key(req.Key)
+		which = output.FormatKey(req.Key)
 	case string(req.RangeEnd) == "\x00":
-		which = "all keys from " + output.Key(req.RangeStart)
+		which = "all keys from " + output.FormatKey(req.RangeStart)
 	case len(req.RangeStart) > 0:
-		which = fmt.Sprintf("the keys from %s up to %s", output.Key(req.RangeStart), output.Key(req.RangeEnd))
+		which = fmt.Sprintf("the keys from %s up to %s", output.FormatKey(req.RangeStart), output.FormatKey(req.RangeEnd))
 	case len(req.Prefix) > 0:
-		which = output.Key(req.Prefix) + "…"
+		which = output.FormatKey(req.Prefix) + "…"
 	}
 	if req.Namespace != "" {
 		which += " of namespace " + output.OneLine(req.Namespace)
@@ -85,7 +85,7 @@ func changeKeys(n int64) string {
 	if n == 1 {
 		return "1 key changes"
 	}
-	return output.Count(n, "key") + " change"
+	return output.FormatCount(n, "key") + " change"
 }
 
 // showActions prints how many keys the undo will restore, revert and delete. These lines also serve
@@ -100,7 +100,7 @@ func showActions(out *strings.Builder, total *kvdpb.UndoCount) {
 		{total.Deleted, "To delete (DELETED): %s created since then"},
 	} {
 		if action.keys > 0 {
-			fmt.Fprintf(out, "  "+action.text+"\n", output.Count(action.keys, "key"))
+			fmt.Fprintf(out, "  "+action.text+"\n", output.FormatCount(action.keys, "key"))
 		}
 	}
 	out.WriteByte('\n')
@@ -120,7 +120,7 @@ func showDirectories(out *strings.Builder, plan *kvdpb.UndoPlan) {
 		case len(c.Directory) == 0:
 			line(c, "(without a directory)")
 		default:
-			line(c, output.Key(c.Directory))
+			line(c, output.FormatKey(c.Directory))
 		}
 	}
 	if len(plan.Directories) > 1 {
@@ -138,12 +138,12 @@ func showExamples(out *strings.Builder, plan *kvdpb.UndoPlan) {
 	for _, d := range plan.Examples {
 		switch d.Change {
 		case kvdpb.UndoDifference_BACK:
-			fmt.Fprintf(out, "back     %s = %s\n", output.Key(d.Key), showValue(d.Object, d.Then, d.ThenBytes, 0))
+			fmt.Fprintf(out, "back     %s = %s\n", output.FormatKey(d.Key), showValue(d.Object, d.Then, d.ThenBytes, 0))
 		case kvdpb.UndoDifference_DELETED:
-			fmt.Fprintf(out, "deleted  %s = %s\n", output.Key(d.Key), showValue(d.Object, d.Now, d.NowBytes, 0))
+			fmt.Fprintf(out, "deleted  %s = %s\n", output.FormatKey(d.Key), showValue(d.Object, d.Now, d.NowBytes, 0))
 		default:
 			from := firstDifference(d.Then, d.Now)
-			line := fmt.Sprintf("changed  %s = ", output.Key(d.Key))
+			line := fmt.Sprintf("changed  %s = ", output.FormatKey(d.Key))
 			fmt.Fprintf(out, "%s%s\n", line, showValue(d.Object, d.Now, d.NowBytes, from))
 			fmt.Fprintf(out, "%*s%s\n", utf8.RuneCountInString(line), "becomes ", showValue(d.Object, d.Then, d.ThenBytes, from))
 		}
@@ -173,7 +173,7 @@ func firstDifference(a, b []byte) int {
 // excerpt.
 func showValue(object string, known []byte, size int64, from int) string {
 	if object != "" {
-		return fmt.Sprintf("%s (%s)", output.OneLine(object), output.Size(size))
+		return fmt.Sprintf("%s (%s)", output.OneLine(object), output.FormatSize(size))
 	}
 	// If only the start of the value is known, it may end in the middle of a UTF-8 character. Drop
 	// that partial character.
@@ -183,7 +183,7 @@ func showValue(object string, known []byte, size int64, from int) string {
 		text = text[:len(text)-1]
 	}
 	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
-		return fmt.Sprintf("(%s of binary data)", output.Size(size))
+		return fmt.Sprintf("(%s of binary data)", output.FormatSize(size))
 	}
 	letters := []rune(string(text[min(from, len(text)):]))
 	cut := len(letters) > valueWidth || !whole
@@ -204,9 +204,9 @@ func showNote(n *kvdpb.UndoNote) string {
 		return output.OneLine(n.Text) + "\n"
 	}
 	var out strings.Builder
-	fmt.Fprintf(&out, "%s, %s\n", output.Count(n.Keys, "key"), output.OneLine(n.Text))
+	fmt.Fprintf(&out, "%s, %s\n", output.FormatCount(n.Keys, "key"), output.OneLine(n.Text))
 	for _, key := range n.Examples {
-		fmt.Fprintf(&out, "  %s\n", output.Key(key))
+		fmt.Fprintf(&out, "  %s\n", output.FormatKey(key))
 	}
 	if further := n.Keys - int64(len(n.Examples)); further > 0 {
 		fmt.Fprintf(&out, "  and %d more\n", further)
@@ -222,7 +222,7 @@ func showSkipped(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 		if i+others == 0 {
 			out.WriteString("\nLeft as it is:\n")
 		}
-		fmt.Fprintf(&out, "  %s: %s\n", output.Key(d.Key), output.OneLine(d.Left))
+		fmt.Fprintf(&out, "  %s: %s\n", output.FormatKey(d.Key), output.OneLine(d.Left))
 	}
 	_, err := io.WriteString(w, out.String())
 	return err
@@ -239,9 +239,9 @@ func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p
 	case p.First == 0:
 		out.WriteString("\nNothing had to be written.\n")
 	case p.First == p.Last:
-		fmt.Fprintf(&out, "\nDone: revision %d has put %s back.\n", p.First, output.Count(p.Written, "key"))
+		fmt.Fprintf(&out, "\nDone: revision %d has put %s back.\n", p.First, output.FormatCount(p.Written, "key"))
 	default:
-		fmt.Fprintf(&out, "\nDone: revisions %d to %d have put %s back.\n", p.First, p.Last, output.Count(p.Written, "key"))
+		fmt.Fprintf(&out, "\nDone: revisions %d to %d have put %s back.\n", p.First, p.Last, output.FormatCount(p.Written, "key"))
 	}
 	if p.First != 0 {
 		fmt.Fprintf(&out, "This takes it back:\n  %s\n", revertCommand(cluster, req, p))
@@ -263,7 +263,7 @@ func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.Und
 // additional flags for that command line.
 func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
-	word := func(key []byte) string { return output.ShellWord(output.Key(key)) }
+	word := func(key []byte) string { return output.ShellWord(output.FormatKey(key)) }
 	keys := []string{"''"}
 	switch {
 	case len(req.Key) > 0:

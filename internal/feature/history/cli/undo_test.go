@@ -86,7 +86,7 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 //	meanwhile         a line "key value" each, written when an undo is about to write
 //	full keys=N       the store runs out of space after N more keys
 //	older             a method that an older release serves from now on
-//	kvctl [answer=A]  a command line; without an answer it runs non-interactively
+//	kvctl [response=A]  a command line; without an answer it runs non-interactively
 //	file              what --all has written
 func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {

@@ -112,7 +112,7 @@ func (s *server) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	req.ProtoReflect().SetUnknown(nil) // drop unknown fields, because the request is forwarded to the owner
 	read := &pb.RangeRequest{Key: req.Key}
 	err = s.admit.RunKV(ctx, read, func(ctx context.Context) error {
-		bill, err := s.admit.Limit(ctx, read, 0, limit.Patience)
+		bill, err := s.admit.Limit(ctx, read, 0, limit.QueueTimeout)
 		if err != nil {
 			return err
 		}

@@ -21,10 +21,10 @@ type Reader struct {
 	View func() *clusterstate.View
 }
 
-// moment returns a revision together with the time at which it was created, if that is known. A
+// pointInTime returns a revision together with the time at which it was created, if that is known. A
 // revision that is newer than all recorded times was created within the last second, so it gets the
 // current time.
-func (p Reader) moment(revision int64) *kvdpb.HistoryMoment {
+func (p Reader) pointInTime(revision int64) *kvdpb.HistoryMoment {
 	v := p.View()
 	if v.Copied(revision) {
 		return &kvdpb.HistoryMoment{Revision: revision}
@@ -45,8 +45,8 @@ func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) 
 	if err != nil {
 		return nil, err
 	}
-	resp := &kvdpb.HistoryReachResponse{Oldest: p.moment(oldest), Newest: p.moment(g.First), CompactRevision: g.Stamp.CompactRevision}
-	for m := range p.View().Moments() {
+	resp := &kvdpb.HistoryReachResponse{Oldest: p.pointInTime(oldest), Newest: p.pointInTime(g.First), CompactRevision: g.Reading.CompactRevision}
+	for m := range p.View().PointsInTime() {
 		if m.Revision >= oldest {
 			resp.Timed = &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis}
 			break
@@ -62,7 +62,7 @@ func (p Reader) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest)
 		return nil, err
 	}
 	for _, v := range resp.Versions {
-		v.Moment = p.moment(v.Moment.GetRevision())
+		v.Moment = p.pointInTime(v.Moment.GetRevision())
 	}
 	return resp, nil
 }
@@ -87,7 +87,7 @@ func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (
 	case revision < oldest:
 		return nil, rpctypes.ErrGRPCCompacted
 	}
-	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{p.moment(revision)}}, nil
+	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{p.pointInTime(revision)}}, nil
 }
 
 // timestampTimeout limits the wait for the timestamps of the newest revisions, and timestampPoll is
@@ -138,7 +138,7 @@ func (p Reader) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryR
 	if len(resp.Moments) > 1 || len(resp.Moments) == 1 && len(found) == 1 {
 		return resp, nil
 	}
-	for m := range v.Moments() {
+	for m := range v.PointsInTime() {
 		if m.Revision < oldest || m.UnixMillis <= at.UnixMilli() {
 			continue
 		}

@@ -58,7 +58,8 @@ func TestUndoReadsBackupKeysInPagesAndRejectsInvalidPages(t *testing.T) {
 			got := 0
 			var failed error
 			for kv, err := range c.keys(t.Context()) {
-				if failed = err; err == nil {
+				failed = err
+				if err == nil {
 					require.Equal(t, "v", string(kv.Value))
 					got++
 				}

@@ -62,7 +62,7 @@ func (p *movePlan) judgeAuth(differs func(format string, args ...any)) {
 			"clients must log in again after the cutover")
 		if b.Auth && !b.Standby {
 			differs("the source's users and roles replace the destination's, including root")
-			if p.cluster == suggest.Host {
+			if p.cluster == suggest.HostCluster {
 				differs("every user with the root role in the source gets access to all tenants of the destination")
 			}
 		}

@@ -42,7 +42,7 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
-			reporter := &backReporter{moveReporter: newMoveTeller(cmd, global)}
+			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global)}
 			settings := back.Config{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
 			if !turn {
 				return back.Run(cmd.Context(), settings)

@@ -52,7 +52,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 			}
 			if err == nil && len(plan.Against) > 0 {
 				cmd.SilenceErrors = true
-				return exitcode.Wrap(cobrautl.ExitError, errors.New("the migration is blocked"))
+				return exitcode.WithExitCode(cobrautl.ExitError, errors.New("the migration is blocked"))
 			}
 			return err
 		},
@@ -82,7 +82,7 @@ func (m *move) look(ctx context.Context) (*movePlan, error) {
 		p.Access, _ = preflight.ReadAccess(ctx, m.source, m.to) // judgeAccess reports a missing result
 	}
 	p.DirFree = -1
-	if disks, err := space.Room(m.dir); err == nil {
+	if disks, err := space.Measure(m.dir); err == nil {
 		p.DirFree = disks[0].Free
 	}
 	return p, nil
@@ -120,13 +120,13 @@ func (p *movePlan) show(out io.Writer) error {
 	}
 	line("Source", "%s %s at %s", kind, strings.Join(slices.Compact(slices.Sorted(slices.Values(s.Versions))), " and "), s.Endpoints)
 	line("", "%s, %s (%s with free pages), %s, auth %s",
-		output.Count(s.Keys, "key"), output.Size(s.InUse), output.Size(s.Bytes), output.Count(s.Leases, "lease"), onOff(s.Auth))
-	line("", "revision %d, history from revision %d, %s writes per second", s.Revision, s.Beginning, output.Rate(s.WritesPerSecond))
-	line("Cluster", "%s, level %d, %s free", output.Count(b.Members, "member"), b.Level, output.Size(b.Free))
+		output.FormatCount(s.Keys, "key"), output.FormatSize(s.InUse), output.FormatSize(s.Bytes), output.FormatCount(s.Leases, "lease"), onOff(s.Auth))
+	line("", "revision %d, history from revision %d, %s writes per second", s.Revision, s.Beginning, output.FormatRate(s.WritesPerSecond))
+	line("Cluster", "%s, level %d, %s free", output.FormatCount(b.Members, "member"), b.Level, output.FormatSize(b.Free))
 	if b.Tolerance != nil {
-		line("", "survives %s", output.Count(b.Failures, "member failure"))
+		line("", "survives %s", output.FormatCount(b.Failures, "member failure"))
 	}
-	line("Copy", "about %s, staged in %s (%s free)", output.Seconds(int64(p.Seconds)), p.Dir, output.Size(p.DirFree))
+	line("Copy", "about %s, staged in %s (%s free)", output.FormatSeconds(int64(p.Seconds)), p.Dir, output.FormatSize(p.DirFree))
 	line("Switch", "clients cannot write for %s", pauseWords(s.Kvd))
 	if err := columns.Flush(); err != nil {
 		return err

@@ -33,7 +33,7 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.SilenceUsage = true
 			if !cmd.Flags().Changed("prefix") {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(`--prefix is missing; --prefix "" copies all keys`))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New(`--prefix is missing; --prefix "" copies all keys`))
 			}
 			if !cmd.Flags().Changed("to-prefix") {
 				settings.ToPrefix = settings.Prefix
@@ -47,7 +47,7 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer settings.To.Close()
-			reporter := &copyReporter{moveReporter: newMoveTeller(cmd, global)}
+			reporter := &copyReporter{moveReporter: newMoveReporter(cmd, global)}
 			settings.OnProgress = reporter.tell
 			settings.OnTrouble = reporter.trouble
 			err = prefix.Run(cmd.Context(), settings)

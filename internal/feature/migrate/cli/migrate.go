@@ -60,7 +60,7 @@ func interruptible(cmd *cobra.Command) {
 		}
 		var worded *alwaysPrintedError
 		cmd.SilenceErrors = !errors.As(err, &worded)
-		return exitcode.Wrap(exitInterrupted, err)
+		return exitcode.WithExitCode(exitInterrupted, err)
 	}
 }
 

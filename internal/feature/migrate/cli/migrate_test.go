@@ -151,7 +151,7 @@ func TestInterruptedCommandExits130AndHidesCancellationError(t *testing.T) {
 		cancel()
 		cmd.SetContext(ctx)
 		err := cmd.RunE(cmd, nil)
-		require.Equal(t, exitInterrupted, exitcode.Of(err), name)
+		require.Equal(t, exitInterrupted, exitcode.ExitCodeOf(err), name)
 		require.Equal(t, !words, cmd.SilenceErrors, name)
 	}
 }

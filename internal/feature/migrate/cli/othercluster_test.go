@@ -23,5 +23,5 @@ func TestTLSErrorForMigrationSourceNamesTheFlagForItsCA(t *testing.T) {
 	side := otherSide{flag: "from", endpoints: []string{"https://" + secure}}
 	_, err := side.connect(cmd, &command.GlobalFlags{DialTimeout: time.Second, CommandTimeOut: time.Second})
 	require.ErrorContains(t, err, "set --from-cacert to the correct CA certificate")
-	require.Equal(t, cobrautl.ExitBadConnection, exitcode.Of(err))
+	require.Equal(t, cobrautl.ExitBadConnection, exitcode.ExitCodeOf(err))
 }

@@ -47,12 +47,12 @@ func (p *movePlan) judge() {
 	}
 	if need := growth * s.InUse; b.Free >= 0 && b.Free < need {
 		against("a destination member has %s of free disk space, but the copy may need %s: give it a larger disk",
-			output.Size(b.Free), output.Size(need))
+			output.FormatSize(b.Free), output.FormatSize(need))
 	}
 	p.judgeLimits(against, differs)
 	if p.DirFree >= 0 && p.DirFree < s.Bytes {
 		against("%s has %s of free disk space, but the snapshot needs %s: choose another directory with --dir",
-			p.Dir, output.Size(p.DirFree), output.Size(s.Bytes))
+			p.Dir, output.FormatSize(p.DirFree), output.FormatSize(s.Bytes))
 	}
 	for _, alarm := range s.Alarms {
 		against("the source has an active %s alarm: fix the cause, then run `etcdctl alarm disarm`", alarm)
@@ -99,20 +99,20 @@ const quotaWarning = 0.8
 func (p *movePlan) judgeLimits(against, differs func(format string, args ...any)) {
 	s, b := &p.Source, &p.Standby
 	raise := "raise --quota-backend-bytes"
-	if p.cluster != suggest.Host {
-		raise = "run `" + suggest.Host.Command("tenant set %s --bytes SIZE", p.cluster) + "`"
+	if p.cluster != suggest.HostCluster {
+		raise = "run `" + suggest.HostCluster.Command("tenant set %s --bytes SIZE", p.cluster) + "`"
 	}
 	switch {
 	case b.Quota == 0:
 	case s.InUse > b.Quota:
-		against("the source holds %s, but the destination's quota is %s: %s, or compact the source", output.Size(s.InUse), output.Size(b.Quota), raise)
+		against("the source holds %s, but the destination's quota is %s: %s, or compact the source", output.FormatSize(s.InUse), output.FormatSize(b.Quota), raise)
 	case float64(s.InUse) > quotaWarning*float64(b.Quota):
-		differs("the source holds %s, which is close to the destination's quota of %s: %s", output.Size(s.InUse), output.Size(b.Quota), raise)
+		differs("the source holds %s, which is close to the destination's quota of %s: %s", output.FormatSize(s.InUse), output.FormatSize(b.Quota), raise)
 	}
 	switch limit := b.Capabilities.GetMaxRequestBytes(); {
 	case s.Oversized > 0:
 		against("the source has a value of %s, but the destination's --max-request-bytes is %d: give it the source's value",
-			output.Size(s.Oversized), limit)
+			output.FormatSize(s.Oversized), limit)
 	case s.LargerRequests:
 		differs("the source accepts larger requests than the destination's --max-request-bytes of %d, "+
 			"and one such write stops the migration: give the destination the source's value", limit)
@@ -124,7 +124,7 @@ func (p *movePlan) judgeLimits(against, differs func(format string, args ...any)
 	}{{"writes", limits.GetWrites()}, {"requests", limits.GetRequests()}} {
 		if rate.limit > 0 && float64(rate.limit) < s.WritesPerSecond {
 			against("the source has %s writes per second, but the destination's limit --%s is %d: raise it with `%s`",
-				output.Rate(s.WritesPerSecond), rate.flag, rate.limit, suggest.Host.Command("tenant set %s --%s N", p.cluster, rate.flag))
+				output.FormatRate(s.WritesPerSecond), rate.flag, rate.limit, suggest.HostCluster.Command("tenant set %s --%s N", p.cluster, rate.flag))
 		}
 	}
 	if limits != nil && tenantcli.FormatLimits(limits) != "none" {
@@ -140,7 +140,7 @@ func (p *movePlan) lostTolerance() string {
 	if t == nil {
 		return ""
 	}
-	text := "the destination survives " + output.Count(t.Failures, "member failure")
+	text := "the destination survives " + output.FormatCount(t.Failures, "member failure")
 	if source := replication.Tolerates(p.Source.Voters); source > int(t.EtcdFailures) {
 		remedy := "add members to the destination"
 		if p.cluster != "" {

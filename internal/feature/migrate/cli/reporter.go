@@ -29,7 +29,7 @@ type moveReporter struct {
 	troubledMu sync.Mutex
 }
 
-func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveReporter {
+func newMoveReporter(cmd *cobra.Command, global *command.GlobalFlags) *moveReporter {
 	return &moveReporter{out: cmd.OutOrStdout(), screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json", tracker: activity.From(cmd.Context())}
 }
 

@@ -163,7 +163,7 @@ func (m *move) advise(err error) error {
 	case errors.Is(err, standby.ErrTakenOver):
 		next = "run " + step("status") + " to see which process is replicating now"
 	case status.Code(err) == codes.Unimplemented:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, fmt.Errorf(
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, fmt.Errorf(
 			"the server at --endpoints cannot be a standby: it is not kvd, or runs an older version; see `%s`", m.cluster.Command("cluster versions")))
 	}
 	text := err.Error()
@@ -233,7 +233,7 @@ func (o *otherSide) addFlags(cmd *cobra.Command, what string) {
 // connect opens a client of the cluster.
 func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
 	if len(o.endpoints) == 0 {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--%s is missing: set it to the client URLs of the other cluster",
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s is missing: set it to the client URLs of the other cluster",
 			o.flag))
 	}
 	config, err := clientv3.NewClientConfig(&clientv3.ConfigSpec{
@@ -241,17 +241,17 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 		Secure: &clientv3.SecureConfig{Cacert: o.cacert, Cert: o.cert, Key: o.key},
 	}, zap.NewNop())
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", o.flag, err))
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", o.flag, err))
 	}
 	config.Logger = zap.NewNop() // the command reports the error itself
-	if err := reach.Any(cmd.Context(), *config, reach.Timeout(global)); err != nil {
+	if err := reach.ReachAny(cmd.Context(), *config, reach.ReachTimeout(global)); err != nil {
 		return nil, fmt.Errorf("--%s: %w", o.flag, &otherClusterError{error: err, flag: o.flag})
 	}
 	config.Username, config.Password, _ = strings.Cut(o.user, ":")
-	relogin.Use(config)
+	relogin.UseRelogin(config)
 	client, err := clientv3.New(*config)
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadConnection, errors.Join(fmt.Errorf("--%s", o.flag), err))
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadConnection, errors.Join(fmt.Errorf("--%s", o.flag), err))
 	}
 	return client, nil
 }

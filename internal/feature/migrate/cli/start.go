@@ -33,7 +33,7 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer m.close()
-			reporter := newMoveTeller(cmd, global)
+			reporter := newMoveReporter(cmd, global)
 			replicator, err := m.replicator(reporter)
 			if err != nil {
 				return m.advise(err)

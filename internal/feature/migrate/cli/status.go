@@ -148,7 +148,7 @@ func (m *move) status(ctx context.Context, failed error) (*moveStatus, error) {
 		}
 	}
 	if failed == nil {
-		failed = s.askSource(ctx, m.source, id)
+		failed = s.querySource(ctx, m.source, id)
 	}
 	if failed != nil {
 		s.SourceError = failed.Error()
@@ -200,9 +200,9 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 	return s
 }
 
-// askSource queries the source cluster, and adds its revision and whether its writes are blocked to
+// querySource queries the source cluster, and adds its revision and whether its writes are blocked to
 // the status.
-func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client, id standby.Identity) error {
+func (s *moveStatus) querySource(ctx context.Context, client *clientv3.Client, id standby.Identity) error {
 	owner := id.Owner()
 	state, err := fence.Read(ctx, client)
 	if err != nil {
@@ -321,10 +321,10 @@ func (s *moveStatus) show(out io.Writer) error {
 		}
 	}
 	if s.Lag > 0 {
-		line("Lag", "at least %s", output.Seconds(int64(s.Lag)))
+		line("Lag", "at least %s", output.FormatSeconds(int64(s.Lag)))
 	}
 	if s.FedBy != "" {
-		line("Fed by", "%s, %s ago", s.FedBy, output.Seconds(int64(s.FedAgo)))
+		line("Fed by", "%s, %s ago", s.FedBy, output.FormatSeconds(int64(s.FedAgo)))
 	}
 	if c := s.Compared; c != nil {
 		line("Compared", "%s", c.words())
@@ -335,9 +335,9 @@ func (s *moveStatus) show(out io.Writer) error {
 
 func (c *comparedJSON) words() string {
 	if c.Difference != "" {
-		return fmt.Sprintf("%s ago: %s", output.Seconds(int64(c.Ago)), c.Difference)
+		return fmt.Sprintf("%s ago: %s", output.FormatSeconds(int64(c.Ago)), c.Difference)
 	}
-	return fmt.Sprintf("%s ago: all %d keys were the same, at revisions %d to %d", output.Seconds(int64(c.Ago)), c.Keys, c.First, c.Last)
+	return fmt.Sprintf("%s ago: all %d keys were the same, at revisions %d to %d", output.FormatSeconds(int64(c.Ago)), c.Keys, c.First, c.Last)
 }
 
 // showBar formats a progress bar with the estimated remaining time.
@@ -350,7 +350,7 @@ func showBar(done, total int64, left float64) string {
 	full := int(share * width)
 	text := fmt.Sprintf("[%s%s] %.0f %%", strings.Repeat("=", full), strings.Repeat(" ", width-full), share*100)
 	if left > 0 {
-		text += fmt.Sprintf(", %s left", output.Seconds(int64(left+0.5)))
+		text += fmt.Sprintf(", %s left", output.FormatSeconds(int64(left+0.5)))
 	}
 	return text
 }
@@ -369,7 +369,7 @@ func IncompleteCopyNote(ctx context.Context, conn grpc.ClientConnInterface) stri
 	if err != nil {
 		return ""
 	}
-	if phase := standby.Phase(moveStatusOf(now, suggest.Host).Phase); phase != standby.Saving && phase != standby.Copying {
+	if phase := standby.Phase(moveStatusOf(now, suggest.HostCluster).Phase); phase != standby.Saving && phase != standby.Copying {
 		return ""
 	}
 	return fmt.Sprintf("this cluster is a standby whose copy is incomplete: the snapshot may lack all writes of %s after revision %d",

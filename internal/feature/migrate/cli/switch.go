@@ -42,9 +42,9 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if turn.MaxPause < 2*time.Second {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--max-pause is %v: it must be at least 2s", turn.MaxPause))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--max-pause is %v: it must be at least 2s", turn.MaxPause))
 			}
-			reporter := newMoveTeller(cmd, global)
+			reporter := newMoveReporter(cmd, global)
 			defer m.close()
 			if err := m.connectTo(cmd); err != nil {
 				return err
@@ -55,7 +55,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				}
 				reporter.write(map[string]any{"step": "switched", "revision": o.Revision})
 				reporter.say("The cluster took the source's place after revision %d, %s ago.",
-					o.Revision, output.Seconds((m.now.NowMs-o.AtMs)/1000))
+					o.Revision, output.FormatSeconds((m.now.NowMs-o.AtMs)/1000))
 				return nil
 			}
 			if m.now.Standby == nil {
@@ -172,7 +172,7 @@ cutover, use kvctl migrate back.`,
 			ctx, cancel := context.WithTimeout(cmd.Context(), abortTimeout)
 			defer cancel()
 			err := standby.Abort(ctx, m.source, m.to)
-			reporter := newMoveTeller(cmd, global)
+			reporter := newMoveReporter(cmd, global)
 			switch {
 			case errors.Is(err, fence.ErrForeign):
 				reporter.say("Replication to the standby has stopped.")

@@ -31,7 +31,7 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if share <= 0 || share > 1 {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--share is %v: it must be greater than 0 and at most 1", share))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--share is %v: it must be greater than 0 and at most 1", share))
 			}
 			if once && !cmd.Flags().Changed("share") {
 				share = 1
@@ -40,7 +40,7 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer m.close()
-			reporter := newMoveTeller(cmd, global)
+			reporter := newMoveReporter(cmd, global)
 			for {
 				if err := m.verify(cmd.Context(), share, reporter); err != nil || once {
 					return m.advise(err)

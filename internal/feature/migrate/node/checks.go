@@ -118,9 +118,9 @@ func (s *Service) admitUsers(ctx context.Context, users *kvdpb.AuthState) (err e
 		return invalid("cannot import auth revision %d: the maximum is %d", users.Revision, maxAuthRevision)
 	}
 	users.Recent = nil
-	limited, maxCost := s.limited(ctx), passwordhash.MaxCost(s.cfg.BcryptCost)
+	limited, maxCost := s.limited(ctx), passwordhash.MaxHashCost(s.cfg.BcryptCost)
 	for _, u := range users.Users {
-		if cost := passwordhash.Cost(u.PasswordHash); limited && cost > maxCost {
+		if cost := passwordhash.HashCost(u.PasswordHash); limited && cost > maxCost {
 			return invalid("cannot import user %.100q: its password hash has the bcrypt cost %d, and the maximum is %d. "+
 				"Set the password again at the source with a lower --bcrypt-cost", u.Name, cost, maxCost)
 		}

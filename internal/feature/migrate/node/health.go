@@ -42,7 +42,8 @@ func newHealth(b *kvdpb.Standby, unreadable bool, now time.Time) *Health {
 	h.copying = unreadable || p == nil || p.Phase == "saving" || p.Phase == "copying"
 	if p != nil {
 		h.silence = max(now.Sub(time.UnixMilli(p.AtMs)), 0)
-		if h.lag = h.silence; p.Phase == "lagging" {
+		h.lag = h.silence
+		if p.Phase == "lagging" {
 			h.lag += time.Duration(p.ElapsedMs) * time.Millisecond
 		}
 	}
@@ -69,7 +70,8 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 		}
 	case h.diverged():
 		p.Kind, p.Advice = kvdpb.Problem_STANDBY_DIVERGED, "do not cut over to this cluster; for the next step, run"
-		if p.What = "the standby has diverged from its source: " + printable(h.standby.Comparison.GetDifference()); h.standby.Incomplete {
+		p.What = "the standby has diverged from its source: " + printable(h.standby.Comparison.GetDifference())
+		if h.standby.Incomplete {
 			p.What = "the standby may be missing data, because it was recovered with kvctl recover or --force-new-cluster"
 		}
 	case h.silence >= maxLag:
@@ -99,7 +101,7 @@ func (h *Health) Warning(cluster suggest.Cluster) *kvdpb.Problem {
 // Report fills in the migration fields of a tenant member's report to the host cluster: any problem
 // with its standby, and whether it is fenced.
 func Report(r *kvdpb.SeatReport, v *clusterstate.View) {
-	r.StandbyProblem = HealthOf(v, time.Now()).Problem(suggest.Host).GetWhat()
+	r.StandbyProblem = HealthOf(v, time.Now()).Problem(suggest.HostCluster).GetWhat()
 	r.Fenced = r.Corrupt && !slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool {
 		return a.Type == kvdpb.Alarm_CORRUPT && !alarmid.OfMigration(a.Member)
 	})

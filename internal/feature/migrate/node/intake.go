@@ -53,7 +53,7 @@ type intake struct {
 	share  *memlimit.Share
 	copies int64
 	// held reserves copies times bytes.
-	held  *memlimit.Answer
+	held  *memlimit.Reservation
 	bytes int64
 
 	// parts holds the messages that were read ahead. window limits their size, and queued, if not
@@ -74,7 +74,7 @@ func (s *Service) openIntake(stream grpc.ServerStream) *intake {
 		in.tenant, in.copies = s.cfg.Admission, tenantCopies
 		in.share, in.queued = in.tenant.Memory.Requests, in.tenant.Memory.Sessions.Hold()
 	}
-	in.held = in.share.Answer()
+	in.held = in.share.NewReservation()
 	go func() {
 		defer close(in.parts)
 		in.ended = in.readAhead(stream)

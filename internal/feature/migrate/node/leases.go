@@ -33,7 +33,7 @@ const barrierTimeout = 10 * time.Second
 
 // Alarms is the part of the placement node that Leases needs.
 type Alarms interface {
-	StandingAlarms() []*kvdpb.Alarm
+	ActiveAlarms() []*kvdpb.Alarm
 	Barrier(ctx context.Context) error
 	Changed() <-chan struct{}
 }
@@ -112,10 +112,10 @@ func (l *Leases) KeepAlive(ctx context.Context, id int64) (lease.Info, error) {
 // cutover alarm. That is possible while the cluster is fenced, or if the last catch-up is so old
 // that the member may have been paused or partitioned since.
 func (l *Leases) refreshAlarms(ctx context.Context) error {
-	if last := l.confirmed.Load(); last != 0 && monotime.Since(last) < alarmsMaxAge && !l.active(alarmid.Fence) {
+	if last := l.confirmed.Load(); last != 0 && monotime.MonoSince(last) < alarmsMaxAge && !l.active(alarmid.Fence) {
 		return nil
 	}
-	began := monotime.Now()
+	began := monotime.MonoNow()
 	wait, cancel := context.WithTimeout(ctx, barrierTimeout)
 	defer cancel()
 	if err := l.Placement.Barrier(wait); err != nil {
@@ -126,5 +126,5 @@ func (l *Leases) refreshAlarms(ctx context.Context) error {
 }
 
 func (l *Leases) active(alarm uint64) bool {
-	return slices.ContainsFunc(l.Placement.StandingAlarms(), func(a *kvdpb.Alarm) bool { return a.Member == alarm })
+	return slices.ContainsFunc(l.Placement.ActiveAlarms(), func(a *kvdpb.Alarm) bool { return a.Member == alarm })
 }

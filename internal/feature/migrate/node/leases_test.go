@@ -24,10 +24,11 @@ type laggingAlarms struct {
 	err                error
 }
 
-func (a *laggingAlarms) StandingAlarms() []*kvdpb.Alarm { return a.applied }
+func (a *laggingAlarms) ActiveAlarms() []*kvdpb.Alarm { return a.applied }
 
 func (a *laggingAlarms) Barrier(context.Context) error {
-	if a.barriers++; a.err == nil {
+	a.barriers++
+	if a.err == nil {
 		a.applied = a.committed
 	}
 	return a.err

@@ -40,8 +40,8 @@ type Config struct {
 	Router    Router
 	// Take makes a local lease match the source cluster's lease; see lease.Manager.
 	Take func(ctx context.Context, id, ttl int64, auth uint64) error
-	// Room returns an error if there is no disk space or quota for the given bytes.
-	Room func(ctx context.Context, bytes int) error
+	// CheckSpace returns an error if there is no disk space or quota for the given bytes.
+	CheckSpace func(ctx context.Context, bytes int) error
 	// CaughtUp waits until all reachable members have applied the committed cluster state.
 	CaughtUp func(ctx context.Context)
 	// Secret generates a secret for signing simple tokens.
@@ -86,7 +86,7 @@ const (
 // change applies a standby command in the placement group, and returns the resulting status.
 func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
 	// The command contains parts of the request, and an unknown field would stop every member.
-	if protocheck.Check(cmd) != nil {
+	if protocheck.CheckKnownFields(cmd) != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request has a field that this release does not know: upgrade the members")
 	}
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
@@ -206,7 +206,8 @@ func (s *Service) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvd
 		p.AtMs, err = time.Now().UnixMilli(), checkName("the progress report", p.Feeder+p.Phase)
 		cmd.Step = &kvdpb.StandbyCommand_Progress{Progress: p}
 	case c != nil && p == nil:
-		if c.AtMs = time.Now().UnixMilli(); len(c.Difference) > maxText {
+		c.AtMs = time.Now().UnixMilli()
+		if len(c.Difference) > maxText {
 			err = invalid("the difference is longer than %d bytes", maxText)
 		}
 		cmd.Step = &kvdpb.StandbyCommand_Comparison{Comparison: c}

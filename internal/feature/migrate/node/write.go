@@ -97,8 +97,8 @@ type feed struct {
 
 // memory returns the decoded size of the events and leases that have not been written.
 func (r *feed) memory() int64 {
-	return int64(r.size) + int64(len(r.events))*protosize.Fixed(&kvdpb.HistoryEvent{}) +
-		int64(len(r.granted)+len(r.gone))*(leaseBytes+protosize.Fixed(&kvdpb.StandbyLease{}))
+	return int64(r.size) + int64(len(r.events))*protosize.FixedSize(&kvdpb.HistoryEvent{}) +
+		int64(len(r.granted)+len(r.gone))*(leaseBytes+protosize.FixedSize(&kvdpb.StandbyLease{}))
 }
 
 // complete returns how many of the events belong to revisions that have been received completely.
@@ -224,7 +224,7 @@ func (s *Service) advance(ctx context.Context, session uint64, from, to int64) e
 // writeEvents checks the quota for events of the given size, and calls write until it succeeds. In
 // a tenant, a large batch waits for its turn like any other large write.
 func (s *Service) writeEvents(ctx context.Context, session uint64, size int, write func(context.Context, *clusterstate.View) error) error {
-	if err := s.cfg.Room(ctx, size); err != nil {
+	if err := s.cfg.CheckSpace(ctx, size); err != nil {
 		return err
 	}
 	return s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
@@ -247,7 +247,7 @@ var errTooManyLeases = status.Error(codes.FailedPrecondition,
 // takeLeases applies the source's lease changes concurrently.
 func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.StandbyLease) error {
 	if slices.ContainsFunc(some, func(l *kvdpb.StandbyLease) bool { return l.Ttl > 0 }) {
-		if err := s.cfg.Room(ctx, len(some)*leaseBytes); err != nil {
+		if err := s.cfg.CheckSpace(ctx, len(some)*leaseBytes); err != nil {
 			return err
 		}
 	}
@@ -269,7 +269,7 @@ func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.
 
 // retry retries an idempotent step of a session until it succeeds or fails permanently.
 func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
-	delay := backoff.New(retryFirst, retryMax)
+	delay := backoff.NewBackoff(retryFirst, retryMax)
 	for {
 		if err := cmp.Or(status.FromContextError(ctx.Err()).Err(), s.checkSession(ctx, session)); err != nil {
 			return err

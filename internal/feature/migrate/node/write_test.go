@@ -82,7 +82,7 @@ func (f *fake) WriteHistory(_ context.Context, h *router.History) (int64, error)
 }
 
 func (f *fake) service() *Service {
-	return New(Config{Placement: f, Router: f, CaughtUp: func(context.Context) {}, Room: func(context.Context, int) error { return nil },
+	return New(Config{Placement: f, Router: f, CaughtUp: func(context.Context) {}, CheckSpace: func(context.Context, int) error { return nil },
 		Admission: &admission.Control{}, AdmitUsers: func(*kvdpb.AuthState) error { return nil }, Logger: zap.NewNop(),
 		CheckAuthDisable: func() error { return nil },
 		StreamRange: func(_ context.Context, _ *pb.RangeRequest, send func(*pb.RangeResponse) error) error {

@@ -75,7 +75,7 @@ A new limit requires --prefix or --for-user. With both, it applies to requests t
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := f.request(args[0], cmd.Flags().Changed)
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			if req.Prefix == nil && req.User == nil && cmd.Flags().Changed("user") && !strings.Contains(global.User, ":") && global.Password == "" {
 				fmt.Fprintln(cmd.ErrOrStderr(),
@@ -110,7 +110,7 @@ func (f *limitFlags) request(name string, given func(flag string) bool) (*kvdpb.
 		req.Prefix = []byte{}
 		if f.prefix != "" {
 			var err error
-			if req.Prefix, err = parse.Key(f.prefix, false); err != nil {
+			if req.Prefix, err = parse.ParseKey(f.prefix, false); err != nil {
 				return nil, err
 			}
 		}
@@ -164,7 +164,7 @@ kvd's API.`,
 func limitSubject(l *kvdpb.Limit) string {
 	var words []string
 	if len(l.Prefix) > 0 {
-		words = append(words, "keys "+output.Key(l.Prefix))
+		words = append(words, "keys "+output.FormatKey(l.Prefix))
 	}
 	if l.User != "" {
 		words = append(words, "user "+output.OneLine(l.User))
@@ -181,7 +181,7 @@ func limitAmount(m kvdpb.LimitUse_Measure, n float64) string {
 	if m == kvdpb.LimitUse_BYTES {
 		return humanize.IBytes(uint64(n))
 	}
-	return output.Rate(n)
+	return output.FormatRate(n)
 }
 
 // limitNumber returns the requests, writes or bytes per second (as selected by m) that a limit
@@ -214,7 +214,7 @@ func showLimits(w io.Writer, resp *kvdpb.LimitsResponse) error {
 		for _, u := range l.Uses {
 			refused := fmt.Sprint(u.Refused)
 			if u.RefusedPerSecond > 0 {
-				refused += fmt.Sprintf(" (now %s per second)", output.Rate(u.RefusedPerSecond))
+				refused += fmt.Sprintf(" (now %s per second)", output.FormatRate(u.RefusedPerSecond))
 			}
 			fmt.Fprintf(columns, "%s\t%s\t%s\t%s\t%s\t%d\t%s\n", output.OneLine(l.Limit.GetName()), limitSubject(l.Limit), strings.ToLower(u.Measure.String()),
 				limitAmount(u.Measure, float64(limitNumber(l.Limit, u.Measure))), limitAmount(u.Measure, u.UsedPerSecond), u.Waited, refused)

@@ -19,7 +19,7 @@ const standbyWarning = "This standby may be missing data, so it serves no keys a
 
 func isEmpty(r *kvdpb.RecoveredRange) bool { return r.Outcome == kvdpb.RecoveredRange_EMPTY }
 
-func isDamaged(r *kvdpb.RecoveredRange) bool { return r.Outcome != kvdpb.RecoveredRange_INTACT }
+func mayLackWrites(r *kvdpb.RecoveredRange) bool { return r.Outcome != kvdpb.RecoveredRange_INTACT }
 
 func givesUpData(p *kvdpb.RecoveryPlan) bool {
 	return slices.ContainsFunc(p.Clusters, func(c *kvdpb.RecoveredCluster) bool { return c.Removed || slices.ContainsFunc(c.Ranges, isEmpty) })
@@ -40,14 +40,14 @@ func describePlan(p *kvdpb.RecoveryPlan) string {
 	fmt.Fprintf(&b, "Lost members:       %s\nSurviving members:  %s\n", names(p.Lost), names(p.Survivors))
 	var intact int
 	for _, c := range p.Clusters {
-		tenant := output.Key([]byte(c.Tenant))
+		tenant := output.FormatKey([]byte(c.Tenant))
 		switch {
 		case c.Removed:
 			fmt.Fprintf(&b, "\nTenant %s has no replica left, and is deleted. To restore it from a backup afterwards:\n", tenant)
 			fmt.Fprintf(&b, "  kvctl backup rebuild %s --only %s\n", backupOf(p.Clusters[0]), output.ShellWord(c.Tenant))
 		case c.Tenant == "":
 			describeCluster(&b, p, c)
-		case c.StateIntact && !slices.ContainsFunc(c.Ranges, isDamaged):
+		case c.StateIntact && !slices.ContainsFunc(c.Ranges, mayLackWrites):
 			intact++
 		default:
 			fmt.Fprintf(&b, "\nTenant %s\n", tenant)
@@ -90,7 +90,7 @@ func describeCluster(b *strings.Builder, p *kvdpb.RecoveryPlan, c *kvdpb.Recover
 		b.WriteString("\n" + standbyWarning)
 		return
 	}
-	if slices.ContainsFunc(c.Ranges, isDamaged) {
+	if slices.ContainsFunc(c.Ranges, mayLackWrites) {
 		b.WriteString("\nIf keys survive but their lease does not, the lease is granted again with a TTL of 60 seconds.\n")
 	}
 	describePartial(b, c, kvctl)
@@ -112,9 +112,9 @@ func describeData(r *kvdpb.RecoveredRange) string {
 	switch {
 	case isEmpty(r):
 		return "no replica left: comes back empty"
-	case isDamaged(r) && r.UnixMillis != 0:
-		return fmt.Sprintf("may lack writes after revision %d (%s)", r.Revision, output.Time(time.UnixMilli(r.UnixMillis)))
-	case isDamaged(r):
+	case mayLackWrites(r) && r.UnixMillis != 0:
+		return fmt.Sprintf("may lack writes after revision %d (%s)", r.Revision, output.FormatTime(time.UnixMilli(r.UnixMillis)))
+	case mayLackWrites(r):
 		return fmt.Sprintf("may lack writes after revision %d", r.Revision)
 	case r.UndecidedFrom != 0:
 		return fmt.Sprintf("intact, but an undecided commit from revision %d on may be rolled back", r.UndecidedFrom)
@@ -157,10 +157,10 @@ func describePartial(b *strings.Builder, c *kvdpb.RecoveredCluster, kvctl string
 // bound formats an encoded key that bounds a range. open names the start or end of the key space.
 func bound(encoded []byte, open string) string {
 	if name, internal := keyspace.InternalName(encoded); internal {
-		return output.Bound(name, true, open)
+		return output.FormatBound(name, true, open)
 	}
 	key, _ := keyspace.UserKey(encoded)
-	return output.Bound(key, false, open)
+	return output.FormatBound(key, false, open)
 }
 
 // commonPrefix returns a prefix of all user keys in a range. ok is false if the range has none.

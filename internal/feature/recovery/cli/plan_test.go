@@ -43,6 +43,6 @@ func TestPlanNamesEachLossAndItsRemedy(t *testing.T) {
 func TestAbandonedStandbyIsNotReportedAsServing(t *testing.T) {
 	plan := &kvdpb.RecoveryPlan{Clusters: []*kvdpb.RecoveredCluster{{AbandonsStandby: true}}}
 	require.Contains(t, describePlan(plan), "with a new cluster")
-	require.Contains(t, describeResult(plan, suggest.Host), "with a new cluster")
-	require.NotContains(t, describeResult(plan, suggest.Host), "serve again")
+	require.Contains(t, describeResult(plan, suggest.HostCluster), "with a new cluster")
+	require.NotContains(t, describeResult(plan, suggest.HostCluster), "serve again")
 }

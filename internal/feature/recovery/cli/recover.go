@@ -77,11 +77,11 @@ func (r *recovery) run(cmd *cobra.Command, global *command.GlobalFlags) error {
 	terminal, _ := cmd.InOrStdin().(*os.File)
 	switch {
 	case len(r.request.Lost) == 0 || slices.Contains(r.request.Lost, ""):
-		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--lost needs the names of the lost members, separated by commas"))
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("--lost needs the names of the lost members, separated by commas"))
 	case !slices.Contains([]string{"simple", "table", "json"}, global.OutputFormat):
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 	case !r.dryRun && !r.yes && (terminal == nil || !output.IsTerminal(terminal)):
-		return exitcode.Wrap(cobrautl.ExitBadArgs,
+		return exitcode.WithExitCode(cobrautl.ExitBadArgs,
 			errors.New("cannot ask for confirmation without a terminal: use --yes to proceed, or --dry-run to see the plan"))
 	}
 	cmd.SilenceUsage = true
@@ -117,7 +117,7 @@ func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client,
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	conn.SetEndpoints(config.Endpoints[max(slices.Index(reach.Each(cmd.Context(), *config, global.DialTimeout), nil), 0)])
+	conn.SetEndpoints(config.Endpoints[max(slices.Index(reach.ReachEach(cmd.Context(), *config, global.DialTimeout), nil), 0)])
 	return conn, nil
 }
 
@@ -181,7 +181,8 @@ func (r *recovery) carryOut(ctx context.Context, timeout time.Duration, admin kv
 			kvdpb.RecoverResponse_PAUSING: "Pausing the members", kvdpb.RecoverResponse_COMMITTING: "Rebuilding the shards",
 			kvdpb.RecoverResponse_RESUMING: "Starting the shards",
 		}[resp.Phase]
-		if tracker.SetOutcome(outcome); resp.WaitingFor != "" {
+		tracker.SetOutcome(outcome)
+		if resp.WaitingFor != "" {
 			waiting := output.OneLine(resp.WaitingFor)
 			phase += " (waiting for " + waiting + ")"
 			tracker.SetOutcome("The recovery is waiting for " + waiting + ". Start any member that is down, or add it to --lost, and run the command again.")

@@ -123,14 +123,15 @@ func showSettings(w io.Writer, format string, settings []*kvdpb.Setting) error {
 		return json.NewEncoder(w).Encode(all)
 	case "simple", "table":
 	default:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, fmt.Errorf("unsupported output format: use simple or json"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, fmt.Errorf("unsupported output format: use simple or json"))
 	}
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "NAME\tVALUE\tDEFAULT\tWHAT IT IS")
 	for _, s := range settings {
 		value, standard, description := s.Value, s.Default, s.Description
 		if clusterstate.HasAutoDefault(s.Name) {
-			if standard = clusterstate.Auto; !s.Set {
+			standard = clusterstate.Auto
+			if !s.Set {
 				value = standard
 			}
 			if !s.Set && (s.Name == "replicas" || s.Name == "split-bytes") { // these depend on the cluster
@@ -192,7 +193,7 @@ func showVersions(w io.Writer, format string, response *kvdpb.VersionsResponse) 
 		return json.NewEncoder(w).Encode(all)
 	case "simple", "table":
 	default:
-		return exitcode.Wrap(cobrautl.ExitBadFeature, fmt.Errorf("unsupported output format: use simple, table or json"))
+		return exitcode.WithExitCode(cobrautl.ExitBadFeature, fmt.Errorf("unsupported output format: use simple, table or json"))
 	}
 	fmt.Fprintf(w, "The cluster is at level %d.", response.Level)
 	if response.HeldBack != "" {

@@ -61,19 +61,19 @@ func row(shard *kvdpb.ShardInfo) []string {
 	if shard.Operation != "" {
 		phase += ", " + shard.Operation
 	}
-	reads, writes := output.Traffic(shard.Traffic)
+	reads, writes := output.FormatTraffic(shard.Traffic)
 	keys := "?"
 	if shard.Keys >= 0 {
 		keys = strconv.FormatInt(shard.Keys, 10)
 	}
 	return []string{
 		strconv.FormatUint(shard.Id, 10),
-		output.Bound(shard.Start, shard.StartInternal, "start"),
-		output.Bound(shard.End, shard.EndInternal, "end"),
+		output.FormatBound(shard.Start, shard.StartInternal, "start"),
+		output.FormatBound(shard.End, shard.EndInternal, "end"),
 		strconv.FormatUint(shard.Generation, 10),
 		owner,
 		strings.Join(replicas, ", "),
-		output.Size(shard.SizeBytes),
+		output.FormatSize(shard.SizeBytes),
 		keys,
 		output.OneLine(phase),
 		reads,
@@ -149,7 +149,7 @@ type replicaJSON struct {
 	Down    bool `json:"down,omitempty"`
 }
 
-// shardJSON is the JSON form of a shard. Start and End are formatted by output.Key, and are empty
+// shardJSON is the JSON form of a shard. Start and End are formatted by output.FormatKey, and are empty
 // at the ends of the key space.
 type shardJSON struct {
 	ID            uint64        `json:"id"`
@@ -205,7 +205,7 @@ func jsonBound(key []byte) string {
 	if len(key) == 0 {
 		return ""
 	}
-	return output.Key(key)
+	return output.FormatKey(key)
 }
 
 func known(n int64) *int64 {

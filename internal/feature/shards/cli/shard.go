@@ -41,7 +41,7 @@ func NewShardCommand(global *command.GlobalFlags) *cobra.Command {
 		// Without this, cobra treats an unknown subcommand as a request for help.
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf(
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf(
 					"unknown shard command %q: use list, show, split, merge, transfer, move, rebuild, cancel or rebalance",
 					args[0]))
 			}
@@ -108,9 +108,9 @@ such keys. With --escaped, the key is parsed as the contents of a Go string, so 
 and '"a\x00b"' are the same key.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			key, err := parse.Key(args[0], escaped)
+			key, err := parse.ParseKey(args[0], escaped)
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			cli.SetDefaultTimeout(cmd, global, splitTimeout)
 			return withAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, show display) error {
@@ -129,7 +129,7 @@ and '"a\x00b"' are the same key.`,
 func shardID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("invalid shard ID %q: it must be a number", text))
+		return 0, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("invalid shard ID %q: it must be a number", text))
 	}
 	return id, nil
 }
@@ -141,7 +141,7 @@ func withAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(contex
 		// Check the format only now, because it may be set by an environment variable.
 		show, err := displayFor(global.OutputFormat)
 		if err != nil {
-			return exitcode.Wrap(cobrautl.ExitBadFeature, err)
+			return exitcode.WithExitCode(cobrautl.ExitBadFeature, err)
 		}
 		return work(ctx, admin, show)
 	})

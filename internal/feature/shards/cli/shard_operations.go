@@ -40,7 +40,7 @@ after a restart. Specify "any" as the member to clear the preference.
 			return cli.WithClient(cmd, global, func(ctx context.Context, client *clientv3.Client, admin kvdpb.ShardAdminClient) error {
 				to := uint64(0)
 				if args[1] != "any" {
-					if to, err = parse.MemberID(ctx, client, args[1]); err != nil {
+					if to, err = parse.FindMemberID(ctx, client, args[1]); err != nil {
 						return err
 					}
 				}
@@ -80,11 +80,11 @@ its progress. kvctl shard cancel can cancel it until the new replica becomes a v
 			}
 			cli.SetDefaultTimeout(cmd, global, MoveTimeout)
 			return cli.WithClient(cmd, global, func(ctx context.Context, client *clientv3.Client, admin kvdpb.ShardAdminClient) error {
-				from, err := parse.MemberID(ctx, client, args[1])
+				from, err := parse.FindMemberID(ctx, client, args[1])
 				if err != nil {
 					return err
 				}
-				to, err := parse.MemberID(ctx, client, args[2])
+				to, err := parse.FindMemberID(ctx, client, args[2])
 				if err != nil {
 					return err
 				}
@@ -209,7 +209,7 @@ cancel can cancel it until the old replica starts to leave.
 			return cli.WithClient(cmd, global, func(ctx context.Context, client *clientv3.Client, admin kvdpb.ShardAdminClient) error {
 				request := &kvdpb.ShardRebuildRequest{Id: id, NoWait: noWait}
 				if member != "" {
-					if request.MemberId, err = parse.MemberID(ctx, client, member); err != nil {
+					if request.MemberId, err = parse.FindMemberID(ctx, client, member); err != nil {
 						return err
 					}
 				}

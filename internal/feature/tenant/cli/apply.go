@@ -86,7 +86,7 @@ default value. If one tenant fails, apply continues with the others, deletes not
 			wanted, err := readDefinitions(path, cmd.InOrStdin())
 			resume()
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			return t.withFleet(cmd, func(f tenantclient.Fleet, asJSON bool) error {
 				current, err := f.Read(cmd.Context(), func(name string) bool {

@@ -41,7 +41,7 @@ func (t tenantCommands) show() *cobra.Command {
 }
 
 func (t tenantCommands) showList(cmd *cobra.Command, req *kvdpb.TenantListRequest, show func(io.Writer, []*kvdpb.TenantStatus)) error {
-	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
+	return t.withAdmin(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := admin.List(ctx, req)
 		switch {
 		case err != nil:
@@ -62,12 +62,12 @@ func showTenants(w io.Writer, all []*kvdpb.TenantStatus) {
 		if n := t.GetLimits().GetBytes(); n != 0 {
 			quota = humanize.IBytes(n)
 		}
-		var seats []string
-		for _, seat := range s.Seats {
-			seats = append(seats, map[kvdpb.Seat_State]string{kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-"}[seat.State]+output.OneLine(seat.HostName))
+		var members []string
+		for _, member := range s.Seats {
+			members = append(members, map[kvdpb.Seat_State]string{kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-"}[member.State]+output.OneLine(member.HostName))
 		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\n", output.OneLine(t.GetName()), t.GetNumber(), output.Size(s.Bytes), quota, s.Revision,
-			output.Rate(s.RequestsPerSecond), s.Connections, strings.Join(seats, ","), stateWords(s), output.Size(s.MemoryBytes))
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\n", output.OneLine(t.GetName()), t.GetNumber(), output.FormatSize(s.Bytes), quota, s.Revision,
+			output.FormatRate(s.RequestsPerSecond), s.Connections, strings.Join(members, ","), stateWords(s), output.FormatSize(s.MemoryBytes))
 	}
 	if len(all) == 0 {
 		fmt.Fprintln(w, "(no tenants: create one with kvctl tenant create NAME)")
@@ -91,15 +91,15 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 			fmt.Fprintln(w, "Access\topen: it admits clients without credentials unless it has its own authentication")
 		}
 		fmt.Fprintf(w, "Limits\t%s\n", FormatLimits(t.GetLimits()))
-		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests per second, %s, %d watches\n", output.Size(s.Bytes), s.Revision, output.Rate(s.RequestsPerSecond),
-			output.Count(s.Connections, "connection"), s.Watches)
-		fmt.Fprintf(w, "Memory\t%s on the member that holds the most\n", output.Size(s.MemoryBytes))
-		for _, seat := range s.Seats {
-			fmt.Fprintf(w, "Member\t%s (%x): %s\n", output.OneLine(seat.HostName), seat.MemberId, output.OneLine(seatWords(seat)))
-			for _, n := range seat.Report.GetAdmission() {
+		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests per second, %s, %d watches\n", output.FormatSize(s.Bytes), s.Revision, output.FormatRate(s.RequestsPerSecond),
+			output.FormatCount(s.Connections, "connection"), s.Watches)
+		fmt.Fprintf(w, "Memory\t%s on the member that holds the most\n", output.FormatSize(s.MemoryBytes))
+		for _, member := range s.Seats {
+			fmt.Fprintf(w, "Member\t%s (%x): %s\n", output.OneLine(member.HostName), member.MemberId, output.OneLine(memberWords(member)))
+			for _, n := range member.Report.GetAdmission() {
 				fmt.Fprintf(w, "Admission\t%s on %s: %s (%.3f s in total), %s\n",
-					output.OneLine(n.Reason), output.OneLine(seat.HostName),
-					output.Count(n.Waits, "wait"), n.WaitSeconds, output.Count(n.Rejections, "rejection"))
+					output.OneLine(n.Reason), output.OneLine(member.HostName),
+					output.FormatCount(n.Waits, "wait"), n.WaitSeconds, output.FormatCount(n.Rejections, "rejection"))
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func stateWords(s *kvdpb.TenantStatus) string {
 	return cmp.Or(output.OneLine(s.Trouble), "well")
 }
 
-func seatWords(s *kvdpb.SeatStatus) string {
+func memberWords(s *kvdpb.SeatStatus) string {
 	r, role := s.Report, "follows"
 	if r.GetLeader() == s.MemberId {
 		role = "leads"

@@ -45,8 +45,8 @@ own authentication, or is marked with --open.`,
 // tenantCommands builds the subcommands of `kvctl tenant`.
 type tenantCommands struct{ global *command.GlobalFlags }
 
-// ask connects to the cluster and calls work with a TenantAdmin client.
-func (t tenantCommands) ask(cmd *cobra.Command, work func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error) error {
+// withAdmin connects to the cluster and calls work with a TenantAdmin client.
+func (t tenantCommands) withAdmin(cmd *cobra.Command, work func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error) error {
 	return cli.WithFormat(cmd, t.global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
 		return cli.ExplainTenantError(work(ctx, kvdpb.NewTenantAdminClient(client.ActiveConnection()), asJSON))
 	})
@@ -56,7 +56,7 @@ func (t tenantCommands) ask(cmd *cobra.Command, work func(ctx context.Context, a
 // request, or nil.
 func (t tenantCommands) change(cmd *cobra.Command, settings *kvdpb.TenantSettings, call func(context.Context,
 	kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error), words func(*kvdpb.TenantResponse) string) error {
-	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
+	return t.withAdmin(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := call(ctx, admin)
 		if err == nil {
 			err = tenantclient.CheckApplied(settings, resp.Tenant)
@@ -93,7 +93,7 @@ func (t tenantCommands) create() *cobra.Command {
 				return err
 			}
 			if !cmd.Flags().Changed("from") && (file.bump != 0 || file.skipHashCheck) {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--bump-revision and --skip-hash-check require --from"))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("--bump-revision and --skip-hash-check require --from"))
 			}
 			return t.change(cmd, s, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				if cmd.Flags().Changed("from") {
@@ -127,7 +127,8 @@ with watches to list their keys again.`,
 				return err
 			}
 			return t.change(cmd, s, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
-				if file.path = args[1]; !cmd.Flags().Changed("bump-revision") {
+				file.path = args[1]
+				if !cmd.Flags().Changed("bump-revision") {
 					now, err := admin.List(ctx, &kvdpb.TenantListRequest{Name: args[0]})
 					if err != nil {
 						return nil, err
@@ -168,7 +169,7 @@ func (t tenantCommands) set() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := settings.read(cmd)
 			if err == nil && s == nil {
-				err = exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("no setting was specified: see kvctl tenant set --help"))
+				err = exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("no setting was specified: see kvctl tenant set --help"))
 			}
 			if err != nil {
 				return err
@@ -189,7 +190,7 @@ func (t tenantCommands) rename() *cobra.Command {
 		Use: "rename <name> <new name>", Short: "Renames a tenant and closes its connections", Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[1] == "" {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("the new name is empty"))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("the new name is empty"))
 			}
 			return t.change(cmd, nil, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				return admin.Change(ctx, &kvdpb.TenantChangeRequest{Name: args[0], NewName: args[1]})
@@ -280,7 +281,8 @@ func (p *portValue) Set(text string) error {
 }
 
 func (p *portValue) apply(s *kvdpb.TenantSettings) {
-	if s.Port = &p.wanted; p.number != 0 {
+	s.Port = &p.wanted
+	if p.number != 0 {
 		s.PortNumber = &p.number
 	}
 }
@@ -319,9 +321,10 @@ func (f *tenantFlags) read(cmd *cobra.Command) (s *kvdpb.TenantSettings, err err
 		f.port.apply(s)
 	}
 	if given("client-ca") {
-		if s.ClientCa = []byte{}; f.clientCA != "" {
+		s.ClientCa = []byte{}
+		if f.clientCA != "" {
 			if s.ClientCa, err = certfile.Read(f.clientCA); err != nil {
-				return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--client-ca: %w", err))
+				return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--client-ca: %w", err))
 			}
 		}
 	}
@@ -341,7 +344,7 @@ func (f *tenantFlags) read(cmd *cobra.Command) (s *kvdpb.TenantSettings, err err
 			continue
 		}
 		if err := tenantspec.SetLimit(l, limit.flag, cmd.Flag(limit.flag).Value.String()); err != nil {
-			return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", limit.flag, err))
+			return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", limit.flag, err))
 		}
 		*limit.to = limit.value
 	}
@@ -376,7 +379,7 @@ type snapshotFlags struct {
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
-		return 0, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return 0, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	defer snapshot.Close()
 	contents, err := snapshot.Contents(ctx)
@@ -408,7 +411,7 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 	// Reject a file that is not a snapshot before sending anything.
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
-		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		return nil, exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	_ = snapshot.Close() // the file was only read
 	if f.bump == 0 && !f.cmd.Flags().Changed("bump-revision") {

@@ -61,7 +61,7 @@ func tunnel(ctx context.Context, host Conn, name string) (net.Conn, error) {
 	near, far := net.Pipe()
 	go func() {
 		defer far.Close()
-		streamrelay.Copy(far, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
+		streamrelay.RelayStream(far, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
 	}()
 	return near, nil
 }
@@ -137,7 +137,8 @@ func (f Fleet) Read(ctx context.Context, withSettings func(name string) bool) (c
 	}
 	var names []string
 	for _, s := range serving {
-		if c.Tenants = append(c.Tenants, tenantspec.FromStatus(s)); withSettings(s.Tenant.Name) {
+		c.Tenants = append(c.Tenants, tenantspec.FromStatus(s))
+		if withSettings(s.Tenant.Name) {
 			names = append(names, s.Tenant.Name)
 		}
 	}

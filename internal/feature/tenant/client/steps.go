@@ -77,7 +77,8 @@ func Plan(current Current, wanted []*tenantspec.Tenant, prune bool) ([]*Step, er
 		default:
 			step.vacate = cmp.Or(wantedBy[before.PortNumber()], t.Name) != t.Name
 		}
-		if steps = append(steps, step); conflict != nil {
+		steps = append(steps, step)
+		if conflict != nil {
 			step.Error, errs = conflict.Error(), append(errs, conflict)
 		}
 	}
@@ -112,7 +113,8 @@ func (f Fleet) Apply(ctx context.Context, steps []*Step, done func(*Step)) (fail
 				step.Error = err.Error()
 			}
 		}
-		if done(step); step.Error != "" {
+		done(step)
+		if step.Error != "" {
 			failed++
 		}
 	}
@@ -133,7 +135,8 @@ func (f Fleet) take(ctx context.Context, step *Step) (err error) {
 	case record != nil:
 		resp, err = f.Admin().Change(calling, &kvdpb.TenantChangeRequest{Name: step.Name, Settings: record})
 	}
-	if step.Notes = resp.GetNotes(); err == nil {
+	step.Notes = resp.GetNotes()
+	if err == nil {
 		err = CheckApplied(step.Change.Record, resp.GetTenant())
 	}
 	if err == nil && len(step.Change.Settings) > 0 {

@@ -17,12 +17,12 @@ import (
 
 // viewWith returns the view of a host cluster without authentication that has some tenants.
 func viewWith(t *testing.T, level version.Level, tenants ...*kvdpb.Tenant) *clusterstate.View {
-	seats := []*kvdpb.Seat{{Host: 101, Replica: 1}}
-	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 100, Founders: 1, Level: uint32(level), Seats: seats}, nil)
+	tenantMembers := []*kvdpb.Seat{{Host: 101, Replica: 1}}
+	bootstrap, err := clusterstate.TenantBootstrap(&kvdpb.Tenant{ClusterId: 100, Founders: 1, Level: uint32(level), Seats: tenantMembers}, nil)
 	require.NoError(t, err)
-	commands := []any{birth.Init, &kvdpb.Claim{Member: 101, Replica: 1, Incarnation: 1}, &kvdpb.PlacementServing{Epoch: 1, WindowEnd: 100}}
+	commands := []any{bootstrap.Init, &kvdpb.Claim{Member: 101, Replica: 1, Incarnation: 1}, &kvdpb.PlacementServing{Epoch: 1, WindowEnd: 100}}
 	for i, one := range tenants {
-		one.Number, one.Version, one.ClusterId, one.Founders, one.Seats = uint32(i+1), 1, uint64(1000*(i+1)), 1, seats
+		one.Number, one.Version, one.ClusterId, one.Founders, one.Seats = uint32(i+1), 1, uint64(1000*(i+1)), 1, tenantMembers
 		commands = append(commands, put(one))
 	}
 	s := clusterstate.NewState()

@@ -97,7 +97,7 @@ func (a *Admin) create(
 		if err := complete(v, t); err != nil {
 			return nil, err
 		}
-		t.Seats = a.cfg.planWithSpace(v, false).Founders(t.Number, !t.Restored)
+		t.Seats = a.cfg.planWithSpace(v, false).InitialMembers(t.Number, !t.Restored)
 		t.Founders = uint32(len(t.Seats))
 		return put(t), nil
 	})
@@ -143,7 +143,7 @@ func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvd
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	for {
-		reports := a.survey.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{t.Number}, Newest: true, CheckCertificates: true})
+		reports := a.survey.query(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{t.Number}, Newest: true, CheckCertificates: true})
 		d := a.cfg.describe(a.cfg.HostCluster.View(), t, reports)
 		if t.State != kvdpb.Tenant_SERVING || anyReport(d.Seats, (*kvdpb.SeatReport).GetServing) {
 			notes := a.cfg.notes(t, d.Closed)
@@ -361,13 +361,13 @@ func (a *Admin) Connect(stream grpc.BidiStreamingServer[kvdpb.TenantConnectReque
 		return a.door.supervisor.explainUnknown(req.Name)
 	}
 	head := &kvdpb.SeatsCarryRequest{
-		Number: t.Number, DoorVersion: t.DoorVersion, Grpc: true, Administrator: true, Address: remote.Of(stream.Context()),
+		Number: t.Number, DoorVersion: t.DoorVersion, Grpc: true, Administrator: true, Address: remote.RemoteAddress(stream.Context()),
 	}
 	caller := remote.CallerOf(stream.Context())
 	head.AdministratorUser, head.AdministratorCertificate = caller.User, strings.ToValidUTF8(caller.Certificate, "?")
 	return serveCarried(stream, func(conn net.Conn) error {
 		if req.MemberId != 0 {
-			return a.door.routeToHost(clusterstate.SeatOf(t, req.MemberId).GetHost(), head, conn)
+			return a.door.routeToHost(clusterstate.TenantMemberOf(t, req.MemberId).GetHost(), head, conn)
 		}
 		return a.door.route(stream.Context(), head, conn)
 	})

@@ -176,7 +176,7 @@ func (g coverageGap) String() string {
 
 // coverageWarnings reports the tenants whose URLs clients cannot verify. They are only warnings,
 // because a proxy may present another certificate, and clients may use other names.
-func coverageWarnings(all []described, reports answers) (warnings []*kvdpb.Problem) {
+func coverageWarnings(all []described, reports hostReports) (warnings []*kvdpb.Problem) {
 	for _, d := range all {
 		if gap, ok := reports.uncovered[d.Tenant.Number]; ok {
 			warnings = append(warnings, &kvdpb.Problem{

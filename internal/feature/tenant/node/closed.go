@@ -69,7 +69,9 @@ func CheckTenantAuthDisable(host *clusterstate.View, t *kvdpb.Tenant) error {
 		"To allow that, the host cluster's root user must first run `%s`", t.Name, openCommand(t))
 }
 
-func openCommand(t *kvdpb.Tenant) string { return suggest.Host.Command("tenant set %s --open", t.Name) }
+func openCommand(t *kvdpb.Tenant) string {
+	return suggest.HostCluster.Command("tenant set %s --open", t.Name)
+}
 
 // closedAdvice explains how clients can be admitted to the closed tenant t.
 func closedAdvice(t *kvdpb.Tenant) string {
@@ -91,6 +93,6 @@ func closedWarnings(all []described) (warnings []*kvdpb.Problem) {
 }
 
 // anyReport reports whether is returns true for the report of any of the tenant members.
-func anyReport(seats []*kvdpb.SeatStatus, is func(*kvdpb.SeatReport) bool) bool {
-	return slices.ContainsFunc(seats, func(s *kvdpb.SeatStatus) bool { return is(s.Report) })
+func anyReport(tenantMembers []*kvdpb.SeatStatus, is func(*kvdpb.SeatReport) bool) bool {
+	return slices.ContainsFunc(tenantMembers, func(s *kvdpb.SeatStatus) bool { return is(s.Report) })
 }

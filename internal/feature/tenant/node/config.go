@@ -62,8 +62,8 @@ type Place struct {
 	Unattended func() bool
 }
 
-// Seat is this host's member of a tenant.
-type Seat interface {
+// Member is this host's member of a tenant.
+type Member interface {
 	// Join returns once the tenant member has caught up with its cluster state and can accept
 	// connections.
 	Join(ctx context.Context) error
@@ -123,7 +123,7 @@ func New(cfg Config) *Tenants {
 // Runtime holds the dependencies that are built after Tenants, because they depend on it.
 type Runtime struct {
 	// Open starts a tenant member on this host. It does not wait for the tenant's other members.
-	Open func(Place) (Seat, error)
+	Open func(Place) (Member, error)
 	// CheckSpace returns an error if the disk cannot take that many more bytes.
 	CheckSpace func(bytes int64) error
 }
@@ -132,7 +132,7 @@ type Runtime struct {
 // other hosts call. It must be called before Start and before peers can connect.
 func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
 	t.supervisor.runtime = runtime
-	kvdpb.RegisterSeatsServer(r, &seatsServer{supervisor: t.supervisor, door: t.Door})
+	kvdpb.RegisterSeatsServer(r, &membersServer{supervisor: t.supervisor, door: t.Door})
 }
 
 // Start starts this host's tenant members. The host must have caught up with the host cluster.

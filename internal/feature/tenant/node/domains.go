@@ -205,7 +205,7 @@ func RecordDomain(dataDir, current string) (former []string, err error) {
 	}
 	all := strings.Fields(string(text))
 	if current != "" && !slices.Contains(all, current) {
-		err = durable.WriteFile(path, []byte(strings.Join(append(all, current), "\n")+"\n"))
+		err = durable.WriteAtomically(path, []byte(strings.Join(append(all, current), "\n")+"\n"))
 		if err != nil {
 			err = fmt.Errorf("cannot record the tenant domain: %w", err)
 		}

@@ -36,7 +36,7 @@ const (
 	localStartTimeout = time.Second
 )
 
-var errNoSeat = status.Error(codes.Unavailable, "kvd: no member of the tenant is available")
+var errNoMember = status.Error(codes.Unavailable, "kvd: no member of the tenant is available")
 
 // route passes an authenticated connection to the tenant's member on this host if that member is
 // serving, and otherwise forwards it to a member on another host. After an error, the caller must
@@ -49,7 +49,7 @@ func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn ne
 		if t == nil || t.DoorVersion != head.DoorVersion {
 			break
 		}
-		waits := time.Since(began) < localStartTimeout && d.localSeatStarting(t)
+		waits := time.Since(began) < localStartTimeout && d.localMemberStarting(t)
 		if d.serveLocally(head, conn) {
 			return nil
 		}
@@ -63,14 +63,14 @@ func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn ne
 			}
 		}
 	}
-	return errNoSeat
+	return errNoMember
 }
 
 // otherHosts returns the other live hosts of a tenant in random order, but the healthy ones first.
 func (d *Door) otherHosts(t *kvdpb.Tenant) []uint64 {
 	var healthy, rest []uint64
-	for _, seat := range clusterstate.Seats(t) {
-		switch host := seat.Host; {
+	for _, tenantMember := range clusterstate.TenantMembers(t) {
+		switch host := tenantMember.Host; {
 		case host == d.cfg.Host || !d.cfg.Alive(host):
 		case d.cfg.Healthy(host):
 			healthy = append(healthy, host)
@@ -93,22 +93,22 @@ func (d *Door) routeToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.
 	return status.Error(codes.Unavailable, "kvd: this member of the tenant is not available")
 }
 
-// localSeatStarting reports whether tenant t has a member on this host that is still starting and
+// localMemberStarting reports whether tenant t has a member on this host that is still starting and
 // is neither joining nor leaving.
-func (d *Door) localSeatStarting(t *kvdpb.Tenant) bool {
-	l := d.supervisor.seat(t.Number)
+func (d *Door) localMemberStarting(t *kvdpb.Tenant) bool {
+	l := d.supervisor.tenantMember(t.Number)
 	if l == nil {
 		return false
 	}
 	r, _, failure := l.state()
-	_, seat := clusterstate.SeatOn(t, d.cfg.Host)
-	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
+	_, tenantMember := clusterstate.TenantMemberOn(t, d.cfg.Host)
+	return r == nil && failure == nil && tenantMember != nil && tenantMember.State == kvdpb.Seat_SEATED
 }
 
 // serveLocally passes a connection to the tenant's member on this host. It returns false if that
 // member cannot take the connection now. The caller then remains responsible for the connection.
 func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
-	l := d.supervisor.seat(head.Number)
+	l := d.supervisor.tenantMember(head.Number)
 	if l == nil {
 		return false
 	}
@@ -183,7 +183,7 @@ func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Co
 	begun := late.Stop() && err == nil && d.begin(func() {
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-		streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.SeatsCarryRequest{Data: b}) }, stream.Recv)
+		streamrelay.RelayStream(conn, func(b []byte) error { return stream.Send(&kvdpb.SeatsCarryRequest{Data: b}) }, stream.Recv)
 	})
 	if !begun {
 		return nil
@@ -192,14 +192,14 @@ func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Co
 }
 
 // Carry implements kvdpb.SeatsServer.
-func (s *seatsServer) Carry(stream grpc.BidiStreamingServer[kvdpb.SeatsCarryRequest, kvdpb.CarriedBytes]) error {
+func (s *membersServer) Carry(stream grpc.BidiStreamingServer[kvdpb.SeatsCarryRequest, kvdpb.CarriedBytes]) error {
 	head, err := stream.Recv()
 	if err != nil {
 		return err
 	}
 	return serveCarried(stream, func(conn net.Conn) error {
 		if !s.door.serveLocally(head, conn) {
-			return errNoSeat
+			return errNoMember
 		}
 		return nil
 	})
@@ -221,7 +221,7 @@ func serveCarried[Q any, M interface {
 	if err := send(nil); err != nil {
 		return err
 	}
-	streamrelay.Copy(near, send, func() (M, error) { return stream.Recv() })
+	streamrelay.RelayStream(near, send, func() (M, error) { return stream.Recv() })
 	return nil
 }
 
@@ -274,7 +274,8 @@ func (d *Door) reroute() {
 		d.forwarded.checking = checking
 		d.forwarded.Unlock()
 		for _, f := range open {
-			if f.worse++; !d.hasBetterHost(f) {
+			f.worse++
+			if !d.hasBetterHost(f) {
 				f.worse = 0
 			} else if f.worse >= rerouteChecks {
 				f.close()
@@ -290,15 +291,15 @@ func (d *Door) hasBetterHost(f *forwarded) bool {
 	if t == nil || d.cfg.Healthy(f.host) {
 		return false
 	}
-	for _, seat := range clusterstate.Seats(t) {
+	for _, tenantMember := range clusterstate.TenantMembers(t) {
 		switch {
-		case seat.State != kvdpb.Seat_SEATED:
-		case seat.Host != d.cfg.Host:
-			if d.cfg.Healthy(seat.Host) {
+		case tenantMember.State != kvdpb.Seat_SEATED:
+		case tenantMember.Host != d.cfg.Host:
+			if d.cfg.Healthy(tenantMember.Host) {
 				return true
 			}
 		default:
-			if l := d.supervisor.seat(f.tenant); l != nil && l.takingClients() != nil {
+			if l := d.supervisor.tenantMember(f.tenant); l != nil && l.takingClients() != nil {
 				return true
 			}
 		}

@@ -144,7 +144,7 @@ func (t *Tenants) CheckRequest(ctx context.Context, req any) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if err := t.survey.cfg.HostCluster.Barrier(ctx); err != nil {
-		return unanswered(err)
+		return outcomeUnknown(err)
 	}
 	return t.survey.checkUnprotected(ctx, "change a backup that could include", func(*kvdpb.Tenant) bool { return true })
 }

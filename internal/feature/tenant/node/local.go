@@ -29,9 +29,9 @@ const (
 	stepRetry = 50 * time.Millisecond
 )
 
-// localSeat manages one tenant member (seat) on this host, whether or not it is running. It exists
+// localMember manages one tenant member (seat) on this host, whether or not it is running. It exists
 // from the time that the tenant's record lists the member until the member's data is deleted.
-type localSeat struct {
+type localMember struct {
 	k           *supervisor
 	member      uint64
 	dir         string
@@ -68,12 +68,12 @@ type localSeat struct {
 
 // run is a serving tenant member, with a context that is canceled when that member stops.
 type run struct {
-	Seat
+	Member
 	ctx context.Context
 }
 
-func newLocalSeat(k *supervisor, t *kvdpb.Tenant, member uint64) *localSeat {
-	l := &localSeat{
+func newLocalMember(k *supervisor, t *kvdpb.Tenant, member uint64) *localMember {
+	l := &localMember{
 		k: k, member: member, dir: filepath.Join(k.cfg.Dir, DirName(t.Number, member)), recordChanged: make(chan struct{}, 1),
 		urgent: make(chan struct{}, 1),
 	}
@@ -85,43 +85,43 @@ func newLocalSeat(k *supervisor, t *kvdpb.Tenant, member uint64) *localSeat {
 	return l
 }
 
-func (l *localSeat) log() *zap.Logger {
+func (l *localMember) log() *zap.Logger {
 	t := l.record.Load()
 	return l.k.cfg.Logger.With(zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 }
 
-func (l *localSeat) prioritize() { notify.Wake(l.urgent) }
+func (l *localMember) prioritize() { notify.Wake(l.urgent) }
 
 // follow stores the tenant's newest record. If the access settings (name, state, port or CA) have
 // changed, it closes the client connections. The supervisor calls it with its lock held.
-func (l *localSeat) follow(t *kvdpb.Tenant) {
+func (l *localMember) follow(t *kvdpb.Tenant) {
 	if l.record.Swap(t) != t {
 		l.clientConns.admitUnder(t.DoorVersion)
 		notify.Wake(l.recordChanged)
 	}
 }
 
-func (l *localSeat) retire() {
+func (l *localMember) retire() {
 	l.retired.Store(true)
 	l.cancel()
 }
 
 // state returns the running tenant member or the reason why it is not running, and a channel that
 // is closed when either changes.
-func (l *localSeat) state() (r *run, changed <-chan struct{}, failure error) {
+func (l *localMember) state() (r *run, changed <-chan struct{}, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.run, l.mu.changed, l.mu.failure
 }
 
 // serving returns the running tenant member, or nil if it is not serving.
-func (l *localSeat) serving() *run {
+func (l *localMember) serving() *run {
 	r, _, _ := l.state()
 	return r
 }
 
 // takingClients is like serving, but also returns nil while the member is joining or leaving.
-func (l *localSeat) takingClients() *run {
+func (l *localMember) takingClients() *run {
 	r := l.serving()
 	if r == nil || r.Placement().View().Member(l.member) == nil || r.Placement().Learner() {
 		return nil
@@ -129,7 +129,7 @@ func (l *localSeat) takingClients() *run {
 	return r
 }
 
-func (l *localSeat) set(r *run, failure error) {
+func (l *localMember) set(r *run, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.run, l.mu.failure = r, failure
@@ -140,7 +140,7 @@ func (l *localSeat) set(r *run, failure error) {
 // runUntilRetired runs the tenant member, and restarts it after failures, until the host stops or
 // the tenant's record no longer lists the member. In the second case, it deletes the member's data
 // and returns true.
-func (l *localSeat) runUntilRetired() (gone bool) {
+func (l *localMember) runUntilRetired() (gone bool) {
 	defer l.discardOnceRetired()()
 	for l.awaitRecord() {
 		err := l.runOnce()
@@ -148,7 +148,7 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 			break
 		}
 		_, permanent := errors.AsType[PermanentError](err)
-		if permanent && clusterstate.SeatOf(l.record.Load(), l.member).State == kvdpb.Seat_LEAVING {
+		if permanent && clusterstate.TenantMemberOf(l.record.Load(), l.member).State == kvdpb.Seat_LEAVING {
 			break // the member was being removed anyway
 		}
 		l.set(nil, err)
@@ -173,7 +173,7 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 
 // discardOnceRetired keeps a full disk from blocking the deletion of a retired tenant member, which
 // writes to the disk when it closes. Call stop only after l.ctx has ended.
-func (l *localSeat) discardOnceRetired() (stop func()) {
+func (l *localMember) discardOnceRetired() (stop func()) {
 	stops := make(chan func(), 1)
 	context.AfterFunc(l.ctx, func() {
 		if l.retired.Load() {
@@ -190,10 +190,10 @@ func (l *localSeat) discardOnceRetired() (stop func()) {
 
 // awaitRecord waits until the tenant's record has everything that this member needs to start. It
 // returns false if l.ctx ends first.
-func (l *localSeat) awaitRecord() bool {
+func (l *localMember) awaitRecord() bool {
 	for l.ctx.Err() == nil {
 		t := l.record.Load()
-		if t.State != kvdpb.Tenant_RESTORING && clusterstate.SeatOf(t, l.member).GetReplica() != 0 {
+		if t.State != kvdpb.Tenant_RESTORING && clusterstate.TenantMemberOf(t, l.member).GetReplica() != 0 {
 			return true
 		}
 		select {
@@ -205,15 +205,15 @@ func (l *localSeat) awaitRecord() bool {
 }
 
 // runOnce starts the tenant member, runs it until it stops, and returns the reason why it stopped.
-func (l *localSeat) runOnce() error {
+func (l *localMember) runOnce() error {
 	ctx, fail := context.WithCancelCause(l.ctx)
 	defer fail(nil)
-	seat, err := l.open(ctx, fail)
+	tenantMember, err := l.open(ctx, fail)
 	if err != nil {
 		return err
 	}
-	if err = seat.Join(ctx); err == nil {
-		l.serve(&run{seat, ctx})
+	if err = tenantMember.Join(ctx); err == nil {
+		l.serve(&run{tenantMember, ctx})
 	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -221,16 +221,16 @@ func (l *localSeat) runOnce() error {
 	l.k.stopSlots <- struct{}{}
 	defer func() { <-l.k.stopSlots }()
 	if l.k.graceful.Load() {
-		seat.HandOver()
+		tenantMember.HandOver()
 	}
-	seat.Close()
+	tenantMember.Close()
 	l.clientConns.endAll()
 	return err
 }
 
 // open opens the tenant member once the limit on concurrent starts allows it. If a client or a peer
 // is waiting for the member, it may use one of the slots for urgent starts instead.
-func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err error) {
+func (l *localMember) open(ctx context.Context, fail func(error)) (tenantMember Member, err error) {
 	var urgentSlots chan struct{}
 	for turn := false; !turn; {
 		select {
@@ -240,7 +240,7 @@ func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err 
 			urgentSlots = l.k.urgentSlots
 		case l.k.startSlots <- struct{}{}:
 			turn = true
-			defer func() { go l.releaseStartSlot(ctx, seat) }()
+			defer func() { go l.releaseStartSlot(ctx, tenantMember) }()
 		case urgentSlots <- struct{}{}:
 			turn = true
 			defer func() { <-urgentSlots }()
@@ -258,21 +258,21 @@ func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err 
 //
 // Opening a member takes less time than its election. Without the wait, hundreds of elections would
 // therefore run at once and make each other time out.
-func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
+func (l *localMember) releaseStartSlot(ctx context.Context, tenantMember Member) {
 	defer func() { <-l.k.startSlots }()
 	t, alive := l.record.Load(), 0
-	for _, s := range clusterstate.Seats(t) {
+	for _, s := range clusterstate.TenantMembers(t) {
 		if l.k.cfg.Alive(s.Host) {
 			alive++
 		}
 	}
-	if seat == nil || !replication.IsQuorum(alive, seatCount(t)) {
+	if tenantMember == nil || !replication.IsQuorum(alive, memberCount(t)) {
 		return
 	}
 	for range overloadFactor {
 		select {
 		case <-ctx.Done():
-		case <-seat.CaughtUp():
+		case <-tenantMember.CaughtUp():
 		case <-time.After(startSlotTimeout):
 			if l.k.cfg.Overloaded() {
 				continue
@@ -284,7 +284,7 @@ func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
 
 // makeDir creates the tenant member's directory. The directory must exist before the member writes
 // to the Raft log.
-func (l *localSeat) makeDir() error {
+func (l *localMember) makeDir() error {
 	if _, err := os.Stat(l.dir); err == nil {
 		return nil
 	}
@@ -296,7 +296,7 @@ func (l *localSeat) makeDir() error {
 
 // serve marks the tenant member as serving, and applies changes of the tenant's record to it until
 // r.ctx ends.
-func (l *localSeat) serve(r *run) {
+func (l *localMember) serve(r *run) {
 	l.set(r, nil)
 	for r.ctx.Err() == nil {
 		l.reconcileMembers(r)
@@ -319,7 +319,7 @@ func (l *localSeat) serve(r *run) {
 
 // background runs task in a goroutine, passing it the running tenant member. It returns false if
 // the member is not serving or already has a task.
-func (l *localSeat) background(task func(context.Context, Seat)) bool {
+func (l *localMember) background(task func(context.Context, Member)) bool {
 	if !l.working.TryAcquire(1) {
 		return false
 	}
@@ -330,12 +330,12 @@ func (l *localSeat) background(task func(context.Context, Seat)) bool {
 	}
 	go func() {
 		defer l.working.Release(1)
-		task(r.ctx, r.Seat)
+		task(r.ctx, r.Member)
 	}()
 	return true
 }
 
-func (l *localSeat) tick() {
+func (l *localMember) tick() {
 	if r := l.serving(); r != nil {
 		r.Tick()
 		l.clientConns.endForbidden()
@@ -345,26 +345,28 @@ func (l *localSeat) tick() {
 
 // reconcileMembers adds and removes members of the tenant until they match the tenant's record in
 // the host cluster. It does so only while the local member is the tenant's sequencer.
-func (l *localSeat) reconcileMembers(r *run) {
+func (l *localMember) reconcileMembers(r *run) {
 	own := r.Placement()
 	promoted := func(s *kvdpb.Seat) bool {
 		return s.State == kvdpb.Seat_JOINING && !l.k.cfg.HostCluster.View().Member(s.Host).GetLearner()
 	}
 	due := func() bool {
 		t := l.record.Load()
-		return own.Serving() && (changing(t) || slices.ContainsFunc(t.Seats, promoted) || len(own.Members()) != seatCount(t))
+		return own.Serving() && (changing(t) || slices.ContainsFunc(t.Seats, promoted) || len(own.Members()) != memberCount(t))
 	}
 	if !due() {
 		return
 	}
-	l.background(func(ctx context.Context, seat Seat) {
+	l.background(func(ctx context.Context, tenantMember Member) {
 		var refused uint64
 		for wait := stepRetry; ctx.Err() == nil && due(); {
 			t := l.record.Load()
-			step, id := nextStep(t, l.k.cfg.HostCluster.View(), own.View(), seat.Votes, refused)
-			if refused = 0; step != stepNone {
+			step, id := nextStep(t, l.k.cfg.HostCluster.View(), own.View(), tenantMember.Votes, refused)
+			refused = 0
+			if step != stepNone {
 				err := step.take(ctx, l.k.cfg.HostCluster, own, t, id)
-				if l.k.follow(false); err == nil {
+				l.k.follow(false)
+				if err == nil {
 					wait = stepRetry
 				} else {
 					l.log().Debug("retrying a membership change of a tenant", zap.Error(err))
@@ -382,8 +384,8 @@ func (l *localSeat) reconcileMembers(r *run) {
 // changing reports whether any member of tenant t is joining or leaving.
 func changing(t *kvdpb.Tenant) bool { return slices.ContainsFunc(t.Seats, (*kvdpb.Seat).Changing) }
 
-func seatCount(t *kvdpb.Tenant) (n int) {
-	for range clusterstate.Seats(t) {
+func memberCount(t *kvdpb.Tenant) (n int) {
+	for range clusterstate.TenantMembers(t) {
 		n++
 	}
 	return n
@@ -391,22 +393,22 @@ func seatCount(t *kvdpb.Tenant) (n int) {
 
 // requestReplacement marks a tenant member that can never run again as leaving, so that the
 // scheduler replaces it. If it is the tenant's only member, it is left unchanged.
-func (l *localSeat) requestReplacement(why error) {
+func (l *localMember) requestReplacement(why error) {
 	t := l.record.Load()
 	l.log().Error("a tenant member cannot run; it will be rebuilt from the other members if they have quorum", zap.Error(why))
-	leave := func(seat *kvdpb.Seat) bool {
-		stays := seat.State == kvdpb.Seat_SEATED || seat.State == kvdpb.Seat_JOINING
+	leave := func(tenantMember *kvdpb.Seat) bool {
+		stays := tenantMember.State == kvdpb.Seat_SEATED || tenantMember.State == kvdpb.Seat_JOINING
 		if stays {
-			seat.State = kvdpb.Seat_LEAVING
+			tenantMember.State = kvdpb.Seat_LEAVING
 		}
 		return stays
 	}
-	for seatCount(t) > 1 && l.ctx.Err() == nil && changeSeat(l.ctx, l.k.cfg.HostCluster, t.Number, l.member, leave) != nil {
+	for memberCount(t) > 1 && l.ctx.Err() == nil && changeMember(l.ctx, l.k.cfg.HostCluster, t.Number, l.member, leave) != nil {
 		timeutil.Sleep(l.ctx, retryInterval)
 	}
 }
 
-func (l *localSeat) deleteData() error {
+func (l *localMember) deleteData() error {
 	if err := l.writing.Acquire(l.k.ctx, 1); err != nil {
 		return err
 	}

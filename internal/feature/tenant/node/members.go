@@ -29,7 +29,7 @@ const (
 	stepRemove
 	stepNoteReplica
 	stepAwaitPromotion
-	stepSeated
+	stepJoined
 	stepGone
 )
 
@@ -52,33 +52,33 @@ func nextStep(t *kvdpb.Tenant, hosts, v *clusterstate.View, votes func(replica u
 	var again uint64
 	onLearner := func(s *kvdpb.Seat) bool { return hosts.Peer(s.Host).GetLearner() }
 	joins := slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING && !onLearner(s) })
-	for i, seat := range t.Seats {
+	for i, tenantMember := range t.Seats {
 		id := t.ClusterId + uint64(i) + 1
-		m, leaves := v.Member(id), seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE
+		m, leaves := v.Member(id), tenantMember.State == kvdpb.Seat_LEAVING || tenantMember.State == kvdpb.Seat_GONE
 		switch {
 		case leaves && m != nil && (!joins || m.Name == ""): // a member that never started may block the join
 			if id > refused {
 				return stepRemove, id
 			}
 			again = cmp.Or(again, id)
-		case seat.State == kvdpb.Seat_GONE:
-		case v.Removed(id) && hosts.Departs(seat.Host) && rebuilding(v):
+		case tenantMember.State == kvdpb.Seat_GONE:
+		case v.Removed(id) && hosts.Departs(tenantMember.Host) && rebuilding(v):
 		case v.Removed(id), leaves && v.Peer(id) == nil:
 			return stepGone, id
-		case seat.State != kvdpb.Seat_JOINING || v.Departs(id):
+		case tenantMember.State != kvdpb.Seat_JOINING || v.Departs(id):
 		case m == nil:
 			return stepAdd, id
-		case seat.Replica == 0:
+		case tenantMember.Replica == 0:
 			return stepNoteReplica, id
 		case m.Name == "" || m.Promoting:
-		case m.Learner && !onLearner(seat):
+		case m.Learner && !onLearner(tenantMember):
 			return stepPromote, id
 		case m.Learner:
-			if !seat.AwaitsPromotion && !joins && len(v.Missing(id)) == 0 {
+			if !tenantMember.AwaitsPromotion && !joins && len(v.Missing(id)) == 0 {
 				return stepAwaitPromotion, id
 			}
 		case !m.Votes || votes(m.Replica):
-			return stepSeated, id
+			return stepJoined, id
 		}
 	}
 	if again != 0 {
@@ -103,8 +103,8 @@ func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Nod
 	defer cancel()
 	switch step {
 	case stepAdd:
-		learner := hostCluster.View().Peer(clusterstate.SeatOf(t, id).Host).GetLearner()
-		_, err = own.AddMember(ctx, &kvdpb.Member{Id: id, PeerUrls: []string{clusterstate.SeatURL(t, id)}, Learner: learner}, uint64(len(t.Seats)))
+		learner := hostCluster.View().Peer(clusterstate.TenantMemberOf(t, id).Host).GetLearner()
+		_, err = own.AddMember(ctx, &kvdpb.Member{Id: id, PeerUrls: []string{clusterstate.TenantMemberURL(t, id)}, Learner: learner}, uint64(len(t.Seats)))
 		return err
 	case stepPromote:
 		_, err = own.PromoteMember(ctx, id)
@@ -119,19 +119,19 @@ func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Nod
 		return err
 	}
 	v := own.View()
-	if step == stepSeated && !v.Member(id).GetVotes() && !own.Ready(ctx, id) {
+	if step == stepJoined && !v.Member(id).GetVotes() && !own.Ready(ctx, id) {
 		return errors.New("the new member has not caught up")
 	}
-	return changeSeat(ctx, hostCluster, t.Number, id, func(seat *kvdpb.Seat) bool {
+	return changeMember(ctx, hostCluster, t.Number, id, func(tenantMember *kvdpb.Seat) bool {
 		switch {
 		case step == stepGone && v.Peer(id) == nil:
-			seat.State = kvdpb.Seat_GONE
+			tenantMember.State = kvdpb.Seat_GONE
 		case step == stepNoteReplica && v.Member(id) != nil:
-			seat.Replica = v.Member(id).Replica
-		case step == stepSeated && seat.State == kvdpb.Seat_JOINING:
-			seat.State, seat.AwaitsPromotion = kvdpb.Seat_SEATED, false
-		case step == stepAwaitPromotion && seat.State == kvdpb.Seat_JOINING:
-			seat.AwaitsPromotion = true
+			tenantMember.Replica = v.Member(id).Replica
+		case step == stepJoined && tenantMember.State == kvdpb.Seat_JOINING:
+			tenantMember.State, tenantMember.AwaitsPromotion = kvdpb.Seat_SEATED, false
+		case step == stepAwaitPromotion && tenantMember.State == kvdpb.Seat_JOINING:
+			tenantMember.AwaitsPromotion = true
 		default:
 			return false
 		}

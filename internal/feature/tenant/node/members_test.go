@@ -13,10 +13,10 @@ import (
 // from one host to another. The old member must not be removed before the new member is a voter.
 func TestTenantMoveRemovesOldMemberOnlyAfterNewOneVotes(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{{Host: 1, Replica: 1}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}}}
-	birth, err := clusterstate.TenantBirth(record, nil)
+	bootstrap, err := clusterstate.TenantBootstrap(record, nil)
 	require.NoError(t, err)
 	own := clusterstate.NewState()
-	require.Zero(t, own.Apply(clusterstate.Command(birth.Init)).Rejection)
+	require.Zero(t, own.Apply(clusterstate.Command(bootstrap.Init)).Rejection)
 	name := func(id uint64) { own.UpdateMember(&kvdpb.UpdateMember{Member: &kvdpb.Member{Id: id, Name: "m"}}) }
 	name(103)
 	votes := false
@@ -30,14 +30,14 @@ func TestTenantMoveRemovesOldMemberOnlyAfterNewOneVotes(t *testing.T) {
 	old, joins := record.Seats[2], &kvdpb.Seat{Host: 4, State: kvdpb.Seat_JOINING}
 	old.State, record.Seats = kvdpb.Seat_LEAVING, append(record.Seats, joins)
 	next(stepAdd, 104)
-	own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 104, PeerUrls: []string{clusterstate.SeatURL(record, 104)}}})
+	own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 104, PeerUrls: []string{clusterstate.TenantMemberURL(record, 104)}}})
 	next(stepNoteReplica, 104)
 	joins.Replica = 4
 	next(stepNone, 0)
 	name(104)
 	next(stepNone, 0)
 	votes = true
-	next(stepSeated, 104)
+	next(stepJoined, 104)
 	joins.State = kvdpb.Seat_SEATED
 	next(stepRemove, 103)
 	own.RemoveMember(&kvdpb.RemoveMember{Id: 103})
@@ -50,7 +50,7 @@ func TestTenantMoveRemovesOldMemberOnlyAfterNewOneVotes(t *testing.T) {
 	record.Seats = append(record.Seats, late)
 	next(stepGone, 105)
 	late.State = kvdpb.Seat_GONE
-	own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 105, PeerUrls: []string{clusterstate.SeatURL(record, 105)}}})
+	own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 105, PeerUrls: []string{clusterstate.TenantMemberURL(record, 105)}}})
 	next(stepRemove, 105)
 }
 
@@ -60,10 +60,10 @@ func TestRejectedMemberRemovalDoesNotBlockOtherRemovals(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{
 		{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3, State: kvdpb.Seat_LEAVING},
 	}}
-	birth, err := clusterstate.TenantBirth(record, nil)
+	bootstrap, err := clusterstate.TenantBootstrap(record, nil)
 	require.NoError(t, err)
 	own := clusterstate.NewState()
-	require.Zero(t, own.Apply(clusterstate.Command(birth.Init)).Rejection)
+	require.Zero(t, own.Apply(clusterstate.Command(bootstrap.Init)).Rejection)
 	for refused, want := range map[uint64]uint64{0: 101, 101: 103, 103: 101} {
 		step, id := nextStep(record, clusterstate.NewState().View(nil, 1), own.View(nil, 1), func(uint64) bool { return true }, refused)
 		require.Equal(t, []any{stepRemove, want}, []any{step, id})
@@ -77,10 +77,10 @@ func TestTenantMoveInThreeZonesDoesNotWaitForNewMemberToBecomeVoter(t *testing.T
 		record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Level: 4, Seats: []*kvdpb.Seat{
 			{Host: 1, Replica: 1, State: kvdpb.Seat_LEAVING}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}, {Host: 4, Replica: 4, State: kvdpb.Seat_JOINING},
 		}}
-		birth, err := clusterstate.TenantBirth(record, nil)
+		bootstrap, err := clusterstate.TenantBootstrap(record, nil)
 		require.NoError(t, err)
 		own := clusterstate.NewState()
-		require.Zero(t, own.Apply(clusterstate.Command(birth.Init)).Rejection)
+		require.Zero(t, own.Apply(clusterstate.Command(bootstrap.Init)).Rejection)
 		publish := func(id uint64, zone string) {
 			own.UpdateMember(&kvdpb.UpdateMember{Member: &kvdpb.Member{Id: id, Name: "m", Zone: zone}})
 		}
@@ -91,11 +91,11 @@ func TestTenantMoveInThreeZonesDoesNotWaitForNewMemberToBecomeVoter(t *testing.T
 		for i, zone := range []string{"a", "b", "c"} {
 			publish(101+uint64(i), zone)
 		}
-		own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 104, PeerUrls: []string{clusterstate.SeatURL(record, 104)}}})
+		own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 104, PeerUrls: []string{clusterstate.TenantMemberURL(record, 104)}}})
 		require.Equal(t, stepNone, next(), "it has not caught up")
 		publish(104, zone)
 		require.False(t, own.Members[104].Votes)
-		require.Equal(t, stepSeated, next())
+		require.Equal(t, stepJoined, next())
 		record.Seats[3].State = kvdpb.Seat_SEATED
 		require.Equal(t, stepRemove, next())
 		own.RemoveMember(&kvdpb.RemoveMember{Id: 101})

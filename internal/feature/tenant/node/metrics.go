@@ -105,7 +105,7 @@ func (t *Tenants) Collect(ch chan<- prometheus.Metric) {
 			continue
 		}
 		t.supervisor.cfg.collectCertificates(ch, one)
-		l := t.supervisor.seat(one.Number)
+		l := t.supervisor.tenantMember(one.Number)
 		if l == nil {
 			continue
 		}

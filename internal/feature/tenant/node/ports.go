@@ -55,11 +55,13 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 			continue
 		}
 		one := before[t.Port]
-		if delete(before, t.Port); one == nil {
+		delete(before, t.Port)
+		if one == nil {
 			one = &port{}
 		}
 		first := one.tenant == nil
-		if p.open[t.Port], one.tenant = one, t; first && p.listenLocked(one) != nil {
+		p.open[t.Port], one.tenant = one, t
+		if first && p.listenLocked(one) != nil {
 			p.door.cfg.Logger.Warn("failed to open a tenant's port", zap.String("tenant", t.Name), zap.Error(one.failure))
 		}
 	}
@@ -246,7 +248,7 @@ func (l *PortLedger) record(tenants []*kvdpb.Tenant) error {
 	maps.Copy(next, l.firstPorts)
 	text, err := json.Marshal(next)
 	if err == nil {
-		err = durable.WriteFile(l.path, text)
+		err = durable.WriteAtomically(l.path, text)
 	}
 	if err == nil {
 		l.firstPorts = next

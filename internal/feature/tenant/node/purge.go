@@ -27,7 +27,7 @@ type purger struct {
 	cfg    *Config
 	survey *survey
 	// overdue holds the numbers of the tenants whose retention has ended by this host's wall clock.
-	overdue debounce.Set[uint32]
+	overdue debounce.DebounceSet[uint32]
 }
 
 // purgeNext purges one tenant, and reports whether there was any to purge.
@@ -66,9 +66,9 @@ func (p *purger) expired(tenants []*kvdpb.Tenant, now time.Time, wallUnix int64)
 
 // majorityOfClocksPassed reports whether the wall clocks of a majority of the hosts have reached a
 // time.
-func majorityOfClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) bool {
+func majorityOfClocksPassed(responses []*kvdpb.HostFacts, hosts int, unix int64) bool {
 	passed := 0
-	for _, h := range answered {
+	for _, h := range responses {
 		if h.NowUnix >= unix {
 			passed++
 		}

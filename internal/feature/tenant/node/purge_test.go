@@ -34,10 +34,10 @@ func TestWrongClockDoesNotPurgeTenants(t *testing.T) {
 }
 
 func TestUnfinishedRestoreOnRemovedHostIsDetected(t *testing.T) {
-	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 100, Founders: 3}, nil)
+	bootstrap, err := clusterstate.TenantBootstrap(&kvdpb.Tenant{ClusterId: 100, Founders: 3}, nil)
 	require.NoError(t, err)
 	hosts := clusterstate.NewState()
-	require.Zero(t, hosts.Apply(clusterstate.Command(birth.Init)).Rejection)
+	require.Zero(t, hosts.Apply(clusterstate.Command(bootstrap.Init)).Rejection)
 	restoring := &kvdpb.Tenant{State: kvdpb.Tenant_RESTORING, Seats: []*kvdpb.Seat{{Host: 101}, {Host: 102}}}
 	require.False(t, holdsRemovedHost(hosts.View(nil, 1), restoring))
 	hosts.RemoveMember(&kvdpb.RemoveMember{Id: 102})

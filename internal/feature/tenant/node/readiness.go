@@ -17,10 +17,10 @@ func (t *Tenants) Lacks() (err error) {
 	var names []string
 	copying := false
 	for _, one := range k.cfg.HostCluster.View().Tenants() {
-		_, seat := clusterstate.SeatOn(one, k.cfg.Host)
-		l := k.seat(one.Number)
+		_, tenantMember := clusterstate.TenantMemberOn(one, k.cfg.Host)
+		l := k.tenantMember(one.Number)
 		switch {
-		case one.State == kvdpb.Tenant_RESTORING || seat == nil || seat.State == kvdpb.Seat_LEAVING:
+		case one.State == kvdpb.Tenant_RESTORING || tenantMember == nil || tenantMember.State == kvdpb.Seat_LEAVING:
 		case l != nil && l.report(true).Lacks == "":
 		case !k.cfg.mayHaveQuorum(one):
 			err = replication.ErrNoQuorum
@@ -46,7 +46,7 @@ func notCaughtUp(names []string) error {
 // Receiving returns the error of a host that is receiving a copy of a tenant's shard, or nil if the
 // tenant's quorum does not count on that replica yet.
 func (t *Tenants) Receiving(number uint32, shard uint64) error {
-	if l := t.supervisor.seat(number); l != nil {
+	if l := t.supervisor.tenantMember(number); l != nil {
 		if r := l.serving(); r != nil && replication.Voters(r.Placement().Map().ByID(shard), func(id uint64) bool { return id == l.member }) > 0 {
 			return &replication.Lag{Reason: notCaughtUp([]string{l.record.Load().Name}).Error()}
 		}
@@ -65,7 +65,7 @@ func (t *Tenants) Missing(own, anywhere bool) error {
 	var names []string
 	for _, one := range v.Tenants() {
 		c := tenantCopies{hosts: v, tenant: one, wanted: plan.Voters(one)}
-		c.member, c.seat = clusterstate.SeatOn(one, k.cfg.Host)
+		c.member, c.tenantMember = clusterstate.TenantMemberOn(one, k.cfg.Host)
 		if r := k.running(one); r != nil {
 			c.view = r.Placement().View()
 		}
@@ -73,8 +73,8 @@ func (t *Tenants) Missing(own, anywhere bool) error {
 		switch {
 		case one.State == kvdpb.Tenant_RESTORING:
 		case v.Member(k.cfg.Host).GetLearner():
-			missing = plan.ForLearners(one) && (!c.seat.GetAwaitsPromotion() || c.view == nil || len(c.view.Missing(c.member)) > 0)
-		case c.seat == nil && !k.cfg.mayHaveQuorum(one):
+			missing = plan.ForLearners(one) && (!c.tenantMember.GetAwaitsPromotion() || c.view == nil || len(c.view.Missing(c.member)) > 0)
+		case c.tenantMember == nil && !k.cfg.mayHaveQuorum(one):
 		case own && c.missingHere():
 			missing = true
 		case !anywhere:
@@ -95,7 +95,7 @@ func (t *Tenants) Missing(own, anywhere bool) error {
 
 // running returns this host's member of a tenant if it is serving, and otherwise nil.
 func (k *supervisor) running(t *kvdpb.Tenant) *run {
-	if l := k.seat(t.Number); l != nil {
+	if l := k.tenantMember(t.Number); l != nil {
 		return l.serving()
 	}
 	return nil
@@ -104,9 +104,10 @@ func (k *supervisor) running(t *kvdpb.Tenant) *run {
 // mayHaveQuorum reports whether this host is connected to the hosts of most of a tenant's voters.
 func (c *Config) mayHaveQuorum(t *kvdpb.Tenant) bool {
 	voters, up := 0, 0
-	for _, seat := range clusterstate.Seats(t) {
-		if seat.State != kvdpb.Seat_JOINING {
-			if voters++; c.Alive(seat.Host) {
+	for _, tenantMember := range clusterstate.TenantMembers(t) {
+		if tenantMember.State != kvdpb.Seat_JOINING {
+			voters++
+			if c.Alive(tenantMember.Host) {
 				up++
 			}
 		}
@@ -123,20 +124,20 @@ type tenantCopies struct {
 	// wanted is the number of voting members that the tenant should have.
 	wanted int
 	// member and seat identify the tenant's member on this host, if there is one.
-	member uint64
-	seat   *kvdpb.Seat
+	member       uint64
+	tenantMember *kvdpb.Seat
 }
 
 // missingHere reports whether this host has yet to receive a copy without which the tenant has too
 // few.
 func (c tenantCopies) missingHere() bool {
 	others := func(member uint64) bool {
-		return member != c.member && c.hosts.KeepsData(clusterstate.SeatOf(c.tenant, member).GetHost())
+		return member != c.member && c.hosts.KeepsData(clusterstate.TenantMemberOf(c.tenant, member).GetHost())
 	}
 	switch {
-	case c.seat == nil || c.seat.State == kvdpb.Seat_JOINING:
+	case c.tenantMember == nil || c.tenantMember.State == kvdpb.Seat_JOINING:
 		return c.members(others) < c.wanted
-	case c.seat.State == kvdpb.Seat_LEAVING:
+	case c.tenantMember.State == kvdpb.Seat_LEAVING:
 		return false
 	}
 	return c.anyShard(func(d *kvdpb.Descriptor, wanted int) bool {
@@ -153,13 +154,13 @@ func (c tenantCopies) weak() bool {
 
 // needs reports whether the tenant may lose its quorum if the host is deleted.
 func (c tenantCopies) needs(host uint64) bool {
-	_, seat := clusterstate.SeatOn(c.tenant, host)
-	return seat != nil && seat.State != kvdpb.Seat_JOINING && replication.Tolerates(c.complete()) == 0
+	_, tenantMember := clusterstate.TenantMemberOn(c.tenant, host)
+	return tenantMember != nil && tenantMember.State != kvdpb.Seat_JOINING && replication.Tolerates(c.complete()) == 0
 }
 
 // listed reports whether clients see the host of a tenant's member in the member list.
 func (c tenantCopies) listed(member uint64) bool {
-	host := c.hosts.Peer(clusterstate.SeatOf(c.tenant, member).GetHost())
+	host := c.hosts.Peer(clusterstate.TenantMemberOf(c.tenant, member).GetHost())
 	return host != nil && !host.Unlisted
 }
 
@@ -167,8 +168,8 @@ func (c tenantCopies) listed(member uint64) bool {
 // uses only the tenant's record, so a host that runs no member of the tenant can tell too.
 func (c tenantCopies) complete() int {
 	lasting, replaced := 0, 0
-	for member, seat := range clusterstate.Seats(c.tenant) {
-		switch leaving := seat.State == kvdpb.Seat_LEAVING; {
+	for member, tenantMember := range clusterstate.TenantMembers(c.tenant) {
+		switch leaving := tenantMember.State == kvdpb.Seat_LEAVING; {
 		case !c.listed(member):
 			// The record keeps this member while its successor receives copies (see rebuilding).
 			if leaving {
@@ -176,7 +177,7 @@ func (c tenantCopies) complete() int {
 			}
 		// A member that leaves a remaining host will soon be gone, whether or not it has a
 		// successor.
-		case !leaving || c.hosts.Departs(seat.Host):
+		case !leaving || c.hosts.Departs(tenantMember.Host):
 			lasting++
 		}
 	}
@@ -190,8 +191,8 @@ func (c tenantCopies) lostHost() bool {
 
 // members counts the tenant's members that have joined and that include selects.
 func (c tenantCopies) members(include func(member uint64) bool) (n int) {
-	for member, seat := range clusterstate.Seats(c.tenant) {
-		if seat.State != kvdpb.Seat_JOINING && include(member) {
+	for member, tenantMember := range clusterstate.TenantMembers(c.tenant) {
+		if tenantMember.State != kvdpb.Seat_JOINING && include(member) {
 			n++
 		}
 	}
@@ -204,6 +205,6 @@ func (c tenantCopies) anyShard(short func(d *kvdpb.Descriptor, wanted int) bool)
 	if c.view == nil {
 		return false
 	}
-	wanted := min(c.wanted, max(c.view.WantedReplicas(), seating.Seats))
+	wanted := min(c.wanted, max(c.view.WantedReplicas(), seating.DefaultTenantMembers))
 	return slices.ContainsFunc(c.view.Map.Live(), func(d *kvdpb.Descriptor) bool { return short(d, wanted) })
 }

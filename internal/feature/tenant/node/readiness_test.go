@@ -23,10 +23,10 @@ func TestTenantIsWeakIfHostIsLostDuringMove(t *testing.T) {
 // A host that runs no member of a tenant sees only the tenant's record.
 func TestRecordShowsTenantAsWeakUntilRemovedHostsDataIsRebuilt(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{{Host: 1, Replica: 1}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}}}
-	birth, err := clusterstate.TenantBirth(record, nil)
+	bootstrap, err := clusterstate.TenantBootstrap(record, nil)
 	require.NoError(t, err)
 	own := clusterstate.NewState()
-	require.Zero(t, own.Apply(clusterstate.Command(birth.Init)).Rejection)
+	require.Zero(t, own.Apply(clusterstate.Command(bootstrap.Init)).Rejection)
 	c := tenantCopies{tenant: record, wanted: 3, hosts: &clusterstate.View{
 		Members: []*kvdpb.Member{{Id: 1}, {Id: 2}, {Id: 4}, {Id: 5}}, Departing: []*kvdpb.Member{{Id: 3, Unlisted: true}},
 	}}
@@ -37,7 +37,7 @@ func TestRecordShowsTenantAsWeakUntilRemovedHostsDataIsRebuilt(t *testing.T) {
 
 	// The successor has joined and the old member is gone, but the shard has two replicas.
 	record.Seats[2].State, record.Seats = kvdpb.Seat_LEAVING, append(record.Seats, &kvdpb.Seat{Host: 4, Replica: 4})
-	own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 104, PeerUrls: []string{clusterstate.SeatURL(record, 104)}}})
+	own.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 104, PeerUrls: []string{clusterstate.TenantMemberURL(record, 104)}}})
 	own.UpdateMember(&kvdpb.UpdateMember{Member: &kvdpb.Member{Id: 104, Name: "m"}})
 	own.RemoveMember(&kvdpb.RemoveMember{Id: 103})
 	d := own.Shards[clusterstate.FirstShard]

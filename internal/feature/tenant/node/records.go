@@ -26,7 +26,7 @@ func change(ctx context.Context, hostCluster *placement.Node, decide func(*clust
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if err := hostCluster.Barrier(ctx); err != nil {
-		return unanswered(err)
+		return outcomeUnknown(err)
 	}
 	for {
 		c, err := decide(hostCluster.View())
@@ -45,10 +45,10 @@ func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTe
 	repeated, err := hostCluster.UpdateRepeated(ctx, clusterstate.Command(c))
 	rejected, isRejection := errors.AsType[*placement.RejectedError](err)
 	if err != nil && !isRejection {
-		return false, unanswered(err)
+		return false, outcomeUnknown(err)
 	}
 	if err := hostCluster.Barrier(ctx); err != nil {
-		return false, unanswered(err)
+		return false, outcomeUnknown(err)
 	}
 	if !isRejection {
 		return false, nil
@@ -61,7 +61,7 @@ func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTe
 		case placement.Applied:
 			return false, nil
 		case placement.Unknown:
-			return false, unanswered(err)
+			return false, outcomeUnknown(err)
 		}
 	}
 	if rejected.Rejection == kvdpb.PlacementResult_STALE {
@@ -92,9 +92,9 @@ func fateOf(v *clusterstate.View, c *kvdpb.ChangeTenants) placement.Fate {
 	return fate
 }
 
-// unanswered returns the error for a change with an unknown outcome. Its code is not
+// outcomeUnknown returns the error for a change with an unknown outcome. Its code is not
 // DeadlineExceeded, because clientv3 would then repeat the change.
-func unanswered(err error) error {
+func outcomeUnknown(err error) error {
 	return status.Errorf(codes.Unavailable,
 		"kvd: the cluster did not respond; check with `kvctl tenant list --deleted` whether the change was applied: %v", err)
 }
@@ -105,15 +105,15 @@ func drop(t *kvdpb.Tenant) *kvdpb.ChangeTenants {
 	return &kvdpb.ChangeTenants{Drop: []*kvdpb.Tenant{{Number: t.Number, Version: t.Version}}}
 }
 
-// changeSeat edits one member's entry in a tenant's record. fn reports whether it has changed
+// changeMember edits one member's entry in a tenant's record. fn reports whether it has changed
 // anything.
-func changeSeat(ctx context.Context, hostCluster *placement.Node, number uint32, member uint64, fn func(*kvdpb.Seat) bool) error {
+func changeMember(ctx context.Context, hostCluster *placement.Node, number uint32, member uint64, fn func(*kvdpb.Seat) bool) error {
 	return change(ctx, hostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
-		if clusterstate.SeatOf(v.Tenant(number), member) == nil {
+		if clusterstate.TenantMemberOf(v.Tenant(number), member) == nil {
 			return nil, nil
 		}
 		next := clusterstate.NextVersion(v.Tenant(number))
-		if !fn(clusterstate.SeatOf(next, member)) {
+		if !fn(clusterstate.TenantMemberOf(next, member)) {
 			return nil, nil
 		}
 		return put(next), nil
@@ -122,14 +122,14 @@ func changeSeat(ctx context.Context, hostCluster *placement.Node, number uint32,
 
 // plan returns the planner that assigns tenant members to hosts, based on v and on the hosts'
 // health as this host sees it.
-func (c *Config) plan(v *clusterstate.View) *seating.Plan {
+func (c *Config) plan(v *clusterstate.View) *seating.TenantPlan {
 	snap := c.HostCluster.Snapshot(v)
-	return snap.Seating()
+	return snap.TenantPlan()
 }
 
 // planWithSpace is like plan, but also considers disk space if tenants may be copied. fresh is
 // described at [placement.Node.Space].
-func (c *Config) planWithSpace(v *clusterstate.View, fresh bool) *seating.Plan {
+func (c *Config) planWithSpace(v *clusterstate.View, fresh bool) *seating.TenantPlan {
 	snap := c.HostCluster.Snapshot(v)
-	return snap.SeatingWithSpace(fresh)
+	return snap.TenantPlanWithSpace(fresh)
 }

@@ -23,7 +23,7 @@ func TestOutcomeOfTenantChangeIsInferredAfterLostResponse(t *testing.T) {
 		next.Name = name
 		return next
 	}
-	birth, err := clusterstate.TenantBirth(created, nil)
+	bootstrap, err := clusterstate.TenantBootstrap(created, nil)
 	require.NoError(t, err)
 	s := clusterstate.NewState()
 	apply := func(c any) {
@@ -33,7 +33,7 @@ func TestOutcomeOfTenantChangeIsInferredAfterLostResponse(t *testing.T) {
 		res := s.Apply(cmd)
 		require.Zero(t, res.GetRejection(), res.GetReason())
 	}
-	apply(birth.Init)
+	apply(bootstrap.Init)
 	apply(&kvdpb.Claim{Member: 101, Replica: 1, Incarnation: 1})
 	apply(&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 100})
 	fate := func(c *kvdpb.ChangeTenants) placement.Fate { return fateOf(s.View(nil, 1), c) }

@@ -76,7 +76,8 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 		if err != nil {
 			return nil, err
 		}
-		if t, replaced = next, old; old != nil {
+		t, replaced = next, old
+		if old != nil {
 			return put(old, next), nil
 		}
 		return put(next), nil
@@ -155,15 +156,15 @@ func (a *Admin) seedAll(ctx context.Context, t *kvdpb.Tenant, req *kvdpb.TenantR
 	group, ctx := errgroup.WithContext(ctx)
 	sizes := make([]int64, len(t.Seats))
 	var pipes []io.Writer
-	for i, seat := range t.Seats {
+	for i, tenantMember := range t.Seats {
 		r, w := io.Pipe()
 		pipes = append(pipes, w)
 		defer context.AfterFunc(ctx, func() { _ = r.Close() })()
 		group.Go(func() (err error) {
 			defer r.Close()
-			if sizes[i], err = a.seedAt(ctx, seat.Host, head, r); err != nil {
+			if sizes[i], err = a.seedAt(ctx, tenantMember.Host, head, r); err != nil {
 				s := status.Convert(err)
-				return refused("nothing was restored: on %s: %s", safety.Name(a.cfg.HostCluster.View(), seat.Host), s.Message())
+				return refused("nothing was restored: on %s: %s", safety.Name(a.cfg.HostCluster.View(), tenantMember.Host), s.Message())
 			}
 			return nil
 		})
@@ -237,7 +238,7 @@ const (
 )
 
 // Seed implements kvdpb.SeatsServer.
-func (s *seatsServer) Seed(stream grpc.ClientStreamingServer[kvdpb.SeatsSeedRequest, kvdpb.SeatsSeedResponse]) error {
+func (s *membersServer) Seed(stream grpc.ClientStreamingServer[kvdpb.SeatsSeedRequest, kvdpb.SeatsSeedResponse]) error {
 	head, err := stream.Recv()
 	if err != nil {
 		return err
@@ -257,7 +258,7 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	if err := errors.Join(k.catchUp(ctx), k.runtime.CheckSpace(seedSpaceFactor*fileBytes)); err != nil {
 		return 0, err
 	}
-	l := k.seat(head.Number)
+	l := k.tenantMember(head.Number)
 	if l == nil || l.record.Load().State != kvdpb.Tenant_RESTORING || !l.writing.TryAcquire(1) {
 		return 0, errors.New("this host is not restoring the tenant")
 	}
@@ -293,7 +294,7 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	if err := k.runtime.CheckSpace((seedSpaceFactor - 1) * fileBytes); err != nil {
 		return 0, err
 	}
-	restored, err := backup.RestoreSeat(ctx, backup.RestoreConfig{
+	restored, err := backup.RestoreTenantMember(ctx, backup.RestoreConfig{
 		File: path, DataDir: l.dir, SkipHashCheck: head.SkipHashCheck, BumpRevision: head.BumpRevision, Logger: l.log(),
 	}, l.record.Load(), l.member)
 	if err != nil {

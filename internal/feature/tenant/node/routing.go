@@ -276,7 +276,8 @@ func (r *rejecter) serve(addr net.Addr) {
 func (r *rejecter) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed = true; r.stop != nil {
+	r.closed = true
+	if r.stop != nil {
 		r.stop()
 	}
 }

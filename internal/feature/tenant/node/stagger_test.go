@@ -41,7 +41,7 @@ func TestStuckTenantProposalDelaysLaterProposalsOnlyBriefly(t *testing.T) {
 func TestDeletionDoesNotWaitForAStalledRestoreAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newSupervisor(&Config{})
-		l := newLocalSeat(k, &kvdpb.Tenant{Number: 1}, 2)
+		l := newLocalMember(k, &kvdpb.Tenant{Number: 1}, 2)
 		require.True(t, l.writing.TryAcquire(1))
 		time.AfterFunc(time.Second, k.cancel)
 		require.ErrorIs(t, l.deleteData(), context.Canceled)

@@ -37,19 +37,19 @@ type described struct {
 }
 
 // describe builds a tenant's status from the reports of its members.
-func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers) described {
+func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports hostReports) described {
 	d := described{TenantStatus: &kvdpb.TenantStatus{Tenant: t, PortNumber: uint32(c.Flags.Tenants.Port(t.Port))}}
-	for member, seat := range clusterstate.Seats(t) {
-		r := reports.seats[member]
+	for member, tenantMember := range clusterstate.TenantMembers(t) {
+		r := reports.tenantMembers[member]
 		d.Seats = append(d.Seats, &kvdpb.SeatStatus{
-			MemberId: member, Host: seat.Host, HostName: safety.Name(v, seat.Host), State: seat.State, Report: r,
+			MemberId: member, Host: tenantMember.Host, HostName: safety.Name(v, tenantMember.Host), State: tenantMember.State, Report: r,
 		})
 		d.Bytes, d.Revision = max(d.Bytes, r.GetBytes()), max(d.Revision, r.GetRevision())
 		d.RequestsPerSecond += r.GetRequestsPerSecond()
 		d.Connections += r.GetConnections()
 		d.Watches += r.GetWatches()
 		d.MemoryBytes = max(d.MemoryBytes, r.GetMemoryBytes())
-		if t.State == kvdpb.Tenant_SERVING && seat.State == kvdpb.Seat_SEATED {
+		if t.State == kvdpb.Tenant_SERVING && tenantMember.State == kvdpb.Seat_SEATED {
 			d.ClientUrls = append(d.ClientUrls, r.GetClientUrls()...)
 		}
 	}
@@ -66,15 +66,17 @@ func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers
 	return d
 }
 
-func showCommand(t *kvdpb.Tenant) string { return suggest.Host.Command("tenant show %s", t.Name) }
+func showCommand(t *kvdpb.Tenant) string {
+	return suggest.HostCluster.Command("tenant show %s", t.Name)
+}
 
 // diagnose returns the severity and description of a serving tenant's worst problem. advice is the
 // kvctl command to run next.
-func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
+func diagnose(t *kvdpb.Tenant, tenantMembers []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
 	inside := suggest.Cluster(t.Name).Command("status")
 	var weak []string
 	led, noSpace, corrupt, fenced, standby := false, false, false, false, ""
-	for _, s := range seats {
+	for _, s := range tenantMembers {
 		r := s.Report
 		led, noSpace, corrupt = led || r.GetLeader() != 0, noSpace || r.GetNoSpace(), corrupt || r.GetCorrupt()
 		fenced, standby = fenced || r.GetFenced(), cmp.Or(standby, r.GetStandbyProblem())
@@ -97,8 +99,8 @@ func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, 
 		return stopped, "alarm CORRUPT: writes are rejected", inside
 	case noSpace:
 		return stopped, "alarm NOSPACE: writes are rejected", inside
-	case backupProblem(seats) != "":
-		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(seats)}, weak...), "; ")
+	case backupProblem(tenantMembers) != "":
+		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(tenantMembers)}, weak...), "; ")
 		return failing, trouble, suggest.Cluster(t.Name).Command("backup status")
 	case standby != "":
 		return failing, strings.Join(append([]string{standby}, weak...), "; "), suggest.Cluster(t.Name).Command("migrate status")
@@ -109,7 +111,7 @@ func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, 
 }
 
 // list returns the status of the tenants for which wanted returns true, unhealthy tenants first.
-func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brief bool) (all []described, reports answers) {
+func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brief bool) (all []described, reports hostReports) {
 	v := s.cfg.HostCluster.View()
 	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return !wanted(t) })
 	if len(tenants) == 0 {
@@ -119,7 +121,7 @@ func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brie
 	for _, t := range tenants {
 		req.Numbers = append(req.Numbers, t.Number)
 	}
-	reports = s.ask(ctx, req)
+	reports = s.query(ctx, req)
 	for _, t := range tenants {
 		all = append(all, s.cfg.describe(v, t, reports))
 	}
@@ -186,14 +188,14 @@ func firstProblems(all []*kvdpb.Problem, what string) []*kvdpb.Problem {
 	}
 	return append(all[:maxProblems], &kvdpb.Problem{
 		Kind: all[0].Kind, What: fmt.Sprintf("%d more tenants %s", len(all)-maxProblems, what),
-		Advice: "list all tenants with", Command: suggest.Host.Command("tenant list"),
+		Advice: "list all tenants with", Command: suggest.HostCluster.Command("tenant list"),
 	})
 }
 
 // backupProblem returns the problem of a tenant's backup. It is empty if any member writes the
 // backup without a problem.
-func backupProblem(seats []*kvdpb.SeatStatus) (problem string) {
-	for _, s := range seats {
+func backupProblem(tenantMembers []*kvdpb.SeatStatus) (problem string) {
+	for _, s := range tenantMembers {
 		if !s.Report.GetBackupWriting() {
 			continue
 		}
@@ -247,7 +249,7 @@ func omittedWarnings(v *clusterstate.View, all []described) (warnings []*kvdpb.P
 		if d.Tenant.State == kvdpb.Tenant_SERVING && !written {
 			warnings = append(warnings, &kvdpb.Problem{
 				Kind: kvdpb.Problem_TENANT_IN_TROUBLE, What: fmt.Sprintf("tenant %s is in no continuous backup", d.Tenant.Name),
-				Advice: "to include all tenants, run", Command: suggest.Host.Command("cluster settings set backup-tenants on"),
+				Advice: "to include all tenants, run", Command: suggest.HostCluster.Command("cluster settings set backup-tenants on"),
 			})
 		}
 	}
@@ -293,7 +295,7 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 		p.What = fmt.Sprintf("tenant %s: a restore that started at least %d minutes ago was interrupted or receives no data",
 			t.Name, int(age.Minutes()))
 		p.Advice = "run the restore again, and remove the incomplete copy with"
-		p.Command = suggest.Host.Command("tenant purge %s --number %d", t.Name, t.Number)
+		p.Command = suggest.HostCluster.Command("tenant purge %s --number %d", t.Name, t.Number)
 		return p
 	}
 	p.What = fmt.Sprintf("tenant %s: moving a member has not finished after %d minutes: ", t.Name, int(age.Minutes()))

@@ -62,10 +62,10 @@ type supervisor struct {
 	graceful atomic.Bool
 
 	startSlots, urgentSlots, stopSlots, seedSlots chan struct{}
-	// members maps member IDs to *localSeat.
+	// members maps member IDs to *localMember.
 	members sync.Map
 	// pending records how long each move and restore has been at its current step.
-	pending debounce.Set[pendingStep]
+	pending debounce.DebounceSet[pendingStep]
 	// hosts holds the tenant flags of the other hosts.
 	hosts hostFlags
 	// belowLevel11 is when this host last saw the host cluster below level 11, or nil.
@@ -74,9 +74,9 @@ type supervisor struct {
 	mu struct {
 		sync.Mutex
 		started bool
-		// seats holds this host's tenant members by tenant number, including those whose data is
+		// tenantMembers holds this host's tenant members by tenant number, including those whose data is
 		// being deleted.
-		seats map[uint32]*localSeat
+		tenantMembers map[uint32]*localMember
 		// followed holds the tenant records that the method supervisor.follow processed most
 		// recently. named maps the names of the serving tenants to their records.
 		followed []*kvdpb.Tenant
@@ -91,7 +91,7 @@ func newSupervisor(cfg *Config) *supervisor {
 		stopSlots: make(chan struct{}, maxStops), seedSlots: make(chan struct{}, maxSeeds),
 	}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
-	k.mu.seats = map[uint32]*localSeat{}
+	k.mu.tenantMembers = map[uint32]*localMember{}
 	return k
 }
 
@@ -130,7 +130,7 @@ func (k *supervisor) start() error {
 	k.mu.Lock()
 	v := k.cfg.HostCluster.View()
 	for number, member := range stored {
-		if here, _ := clusterstate.SeatOn(v.Tenant(number), k.cfg.Host); here != member && number <= v.LastTenant() {
+		if here, _ := clusterstate.TenantMemberOn(v.Tenant(number), k.cfg.Host); here != member && number <= v.LastTenant() {
 			k.addLocked(&kvdpb.Tenant{Number: number}, member).retire()
 		}
 	}
@@ -202,9 +202,9 @@ func (k *supervisor) follow(again bool) {
 		return
 	}
 	k.mu.followed, k.mu.named = v.Tenants(), make(map[string]*kvdpb.Tenant, len(v.Tenants()))
-	for number, l := range k.mu.seats {
+	for number, l := range k.mu.tenantMembers {
 		t := v.Tenant(number)
-		if member, _ := clusterstate.SeatOn(t, k.cfg.Host); member == l.member {
+		if member, _ := clusterstate.TenantMemberOn(t, k.cfg.Host); member == l.member {
 			l.follow(t)
 		} else {
 			l.retire()
@@ -214,7 +214,7 @@ func (k *supervisor) follow(again bool) {
 		if t.State == kvdpb.Tenant_SERVING {
 			k.mu.named[t.Name] = t
 		}
-		if member, seat := clusterstate.SeatOn(t, k.cfg.Host); seat != nil && k.mu.seats[t.Number] == nil {
+		if member, tenantMember := clusterstate.TenantMemberOn(t, k.cfg.Host); tenantMember != nil && k.mu.tenantMembers[t.Number] == nil {
 			k.addLocked(t, member)
 		}
 	}
@@ -230,9 +230,9 @@ func (k *supervisor) catchUp(ctx context.Context) error {
 	return err
 }
 
-func (k *supervisor) addLocked(t *kvdpb.Tenant, member uint64) *localSeat {
-	l := newLocalSeat(k, t, member)
-	k.mu.seats[t.Number] = l
+func (k *supervisor) addLocked(t *kvdpb.Tenant, member uint64) *localMember {
+	l := newLocalMember(k, t, member)
+	k.mu.tenantMembers[t.Number] = l
 	k.members.Store(member, l)
 	k.tasks.Go(func() {
 		if !l.runUntilRetired() {
@@ -240,28 +240,28 @@ func (k *supervisor) addLocked(t *kvdpb.Tenant, member uint64) *localSeat {
 		}
 		k.members.Delete(member)
 		k.mu.Lock()
-		delete(k.mu.seats, t.Number)
+		delete(k.mu.tenantMembers, t.Number)
 		k.mu.Unlock()
 		k.follow(true) // the tenant may have been given a new member on this host by now
 	})
 	return l
 }
 
-// seat returns this host's member of the given tenant, or nil.
-func (k *supervisor) seat(number uint32) *localSeat {
+// tenantMember returns this host's member of the given tenant, or nil.
+func (k *supervisor) tenantMember(number uint32) *localMember {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if l := k.mu.seats[number]; l != nil && !l.retired.Load() {
+	if l := k.mu.tenantMembers[number]; l != nil && !l.retired.Load() {
 		return l
 	}
 	return nil
 }
 
 // all returns this host's tenant members in no particular order.
-func (k *supervisor) all() []*localSeat {
+func (k *supervisor) all() []*localMember {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Values(k.mu.seats)), func(l *localSeat) bool { return l.retired.Load() })
+	return slices.DeleteFunc(slices.Collect(maps.Values(k.mu.tenantMembers)), func(l *localMember) bool { return l.retired.Load() })
 }
 
 // named returns the serving tenant with the given name, or nil.
@@ -273,7 +273,7 @@ func (k *supervisor) named(name string) *kvdpb.Tenant {
 
 func (k *supervisor) missed(member uint64) {
 	if l, ok := k.members.Load(member); ok {
-		l.(*localSeat).prioritize()
+		l.(*localMember).prioritize()
 	}
 }
 
@@ -305,24 +305,24 @@ const (
 // Nothing is transferred while tenant members are waiting to start, because their leaders are not
 // known yet. Nothing is transferred while Raft is overloaded, because each failed transfer pauses
 // its tenant.
-func (k *supervisor) spreadLeaders(all []*localSeat) {
+func (k *supervisor) spreadLeaders(all []*localMember) {
 	if len(k.startSlots) == cap(k.startSlots) || k.cfg.Overloaded() {
 		return
 	}
-	var led []*localSeat
+	var led []*localMember
 	surplus := map[uint64]int{}
 	for _, l := range all {
-		seat := l.serving()
-		if seat == nil {
+		tenantMember := l.serving()
+		if tenantMember == nil {
 			continue
 		}
 		t := l.record.Load()
-		if leader := seat.Placement().SequencerMember(); leader != l.member {
-			surplus[clusterstate.SeatOf(t, leader).GetHost()]--
+		if leader := tenantMember.Placement().SequencerMember(); leader != l.member {
+			surplus[clusterstate.TenantMemberOf(t, leader).GetHost()]--
 			continue
 		}
 		led = append(led, l)
-		for member, other := range clusterstate.Seats(t) {
+		for member, other := range clusterstate.TenantMembers(t) {
 			if member != l.member {
 				surplus[other.Host]++
 			}
@@ -330,7 +330,7 @@ func (k *supervisor) spreadLeaders(all []*localSeat) {
 	}
 	handed := 0
 	for _, l := range led {
-		for member, other := range clusterstate.Seats(l.record.Load()) {
+		for member, other := range clusterstate.TenantMembers(l.record.Load()) {
 			if handed == maxTransfersPerTick {
 				return
 			}
@@ -347,11 +347,11 @@ func (k *supervisor) spreadLeaders(all []*localSeat) {
 // transferLeader transfers the tenant's leadership to member `to` in the background, if that member
 // is ready. It returns false if the local tenant member is not serving or already has a background
 // task.
-func (l *localSeat) transferLeader(to uint64) bool {
-	return l.background(func(ctx context.Context, seat Seat) {
+func (l *localMember) transferLeader(to uint64) bool {
+	return l.background(func(ctx context.Context, tenantMember Member) {
 		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 		defer cancel()
-		if own := seat.Placement(); !own.Leaves(to) && own.FitToLead(ctx, to) {
+		if own := tenantMember.Placement(); !own.Leaves(to) && own.FitToLead(ctx, to) {
 			if err := own.MoveSequencer(ctx, to); err != nil {
 				l.log().Debug("failed to transfer the leadership of a tenant", zap.Error(err))
 			}

@@ -17,15 +17,15 @@ const (
 	factsTimeout = time.Second
 )
 
-// seatsServer serves the requests of other hosts.
-type seatsServer struct {
+// membersServer serves the requests of other hosts.
+type membersServer struct {
 	kvdpb.UnimplementedSeatsServer
 	supervisor *supervisor
 	door       *Door
 }
 
 // Report implements kvdpb.SeatsServer.
-func (s *seatsServer) Report(ctx context.Context, req *kvdpb.SeatsReportRequest) (*kvdpb.SeatsReportResponse, error) {
+func (s *membersServer) Report(ctx context.Context, req *kvdpb.SeatsReportRequest) (*kvdpb.SeatsReportResponse, error) {
 	return s.supervisor.report(ctx, req), nil
 }
 
@@ -35,9 +35,9 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 	if req.Newest {
 		_ = k.catchUp(ctx) // on failure, the report uses the local view
 	}
-	seats := k.all()
+	tenantMembers := k.all()
 	if len(req.Numbers) > 0 {
-		seats = k.some(req.Numbers)
+		tenantMembers = k.some(req.Numbers)
 	}
 	k.hosts.learn(req.Sender)
 	resp := &kvdpb.SeatsReportResponse{Host: k.cfg.facts()}
@@ -46,7 +46,7 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 		resp.UncoveredHosts = k.cfg.uncoveredHosts(k.cfg.HostCluster.View().Tenant, req.Numbers)
 	}
 	resp.PortWarnings = k.portWarnings(req.Numbers)
-	for _, l := range seats {
+	for _, l := range tenantMembers {
 		if req.Newest {
 			l.awaitSettled(ctx)
 		}
@@ -65,7 +65,7 @@ func (k *supervisor) portWarnings(numbers []uint32) map[uint32]string {
 	warnings, v := map[uint32]string{}, k.cfg.HostCluster.View()
 	for _, number := range numbers {
 		t := v.Tenant(number)
-		if t.GetState() != kvdpb.Tenant_SERVING || k.cfg.Flags.Tenants.Port(t.GetPort()) == 0 || k.seat(number) != nil {
+		if t.GetState() != kvdpb.Tenant_SERVING || k.cfg.Flags.Tenants.Port(t.GetPort()) == 0 || k.tenantMember(number) != nil {
 			continue // flagProblems reports a port range that is too small
 		}
 		if err := k.ports.failure(t); err != nil {
@@ -76,22 +76,22 @@ func (k *supervisor) portWarnings(numbers []uint32) map[uint32]string {
 }
 
 // some returns this host's members of the given tenants.
-func (k *supervisor) some(numbers []uint32) (seats []*localSeat) {
+func (k *supervisor) some(numbers []uint32) (tenantMembers []*localMember) {
 	for _, number := range numbers {
-		if l := k.seat(number); l != nil {
-			seats = append(seats, l)
+		if l := k.tenantMember(number); l != nil {
+			tenantMembers = append(tenantMembers, l)
 		}
 	}
-	return seats
+	return tenantMembers
 }
 
 // awaitSettled waits until this member of a serving tenant has applied the tenant's record and
 // caught up. It also returns if the member has failed or ctx ends.
-func (l *localSeat) awaitSettled(ctx context.Context) {
+func (l *localMember) awaitSettled(ctx context.Context) {
 	for l.record.Load().State == kvdpb.Tenant_SERVING {
 		r, changed, failure := l.state()
 		if r != nil {
-			_ = r.Follow(ctx) // ignore the error: localSeat.serve retries
+			_ = r.Follow(ctx) // ignore the error: localMember.serve retries
 			select {
 			case <-r.CaughtUp():
 			case <-ctx.Done():
@@ -109,7 +109,7 @@ func (l *localSeat) awaitSettled(ctx context.Context) {
 	}
 }
 
-func (l *localSeat) report(brief bool) *kvdpb.SeatReport {
+func (l *localMember) report(brief bool) *kvdpb.SeatReport {
 	t := l.record.Load()
 	report := &kvdpb.SeatReport{Number: t.Number, MemberId: l.member, Lacks: "it is starting"}
 	report.Restoring = l.restoring.Load() && !l.upload.stalled()
@@ -134,11 +134,11 @@ type survey struct {
 	supervisor *supervisor
 }
 
-// answers holds what the hosts have reported.
-type answers struct {
-	// seats holds the tenant members' reports, by member ID.
-	seats map[uint64]*kvdpb.SeatReport
-	hosts []*kvdpb.HostFacts
+// hostReports holds what the hosts have reported.
+type hostReports struct {
+	// tenantMembers holds the tenant members' reports, by member ID.
+	tenantMembers map[uint64]*kvdpb.SeatReport
+	hosts         []*kvdpb.HostFacts
 	// warnings holds one warning about a certificate or a port per tenant number.
 	warnings map[uint32]string
 	// copying holds the numbers of the tenants whose data is being copied, with recent progress.
@@ -147,10 +147,10 @@ type answers struct {
 	uncovered map[uint32]coverageGap
 }
 
-// ask collects the reports of all hosts that respond.
-func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers {
-	all := answers{
-		seats: map[uint64]*kvdpb.SeatReport{}, warnings: map[uint32]string{}, copying: map[uint32]bool{}, uncovered: map[uint32]coverageGap{},
+// query collects the reports of all hosts that respond.
+func (s *survey) query(ctx context.Context, req *kvdpb.SeatsReportRequest) hostReports {
+	all := hostReports{
+		tenantMembers: map[uint64]*kvdpb.SeatReport{}, warnings: map[uint32]string{}, copying: map[uint32]bool{}, uncovered: map[uint32]coverageGap{},
 	}
 	v := s.cfg.HostCluster.View()
 	req.Sender = s.cfg.facts()
@@ -166,7 +166,7 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 		mu.Lock()
 		defer mu.Unlock()
 		for _, r := range resp.GetSeats() {
-			all.seats[r.MemberId] = r
+			all.tenantMembers[r.MemberId] = r
 		}
 		if resp.GetHost() != nil && v.Member(host) != nil {
 			all.hosts = append(all.hosts, resp.Host)
@@ -190,7 +190,7 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 // Sizes returns the size of each tenant's data in bytes, by tenant number.
 func (t *Tenants) Sizes(ctx context.Context) map[uint32]int64 {
 	sizes := map[uint32]int64{}
-	for _, r := range t.survey.ask(ctx, &kvdpb.SeatsReportRequest{}).seats {
+	for _, r := range t.survey.query(ctx, &kvdpb.SeatsReportRequest{}).tenantMembers {
 		sizes[r.Number] = max(sizes[r.Number], r.Bytes)
 	}
 	return sizes
@@ -201,20 +201,20 @@ func (t *Tenants) Sizes(ctx context.Context) map[uint32]int64 {
 func (s *survey) facts(ctx context.Context) []*kvdpb.HostFacts {
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
-	return s.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{0}, Brief: true}).hosts // no tenant has the number 0
+	return s.query(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{0}, Brief: true}).hosts // no tenant has the number 0
 }
 
 // each calls ask concurrently for each connected host. other is nil for this host.
-func (s *survey) each(ctx context.Context, hosts []uint64, ask func(ctx context.Context, host uint64, other kvdpb.SeatsClient)) {
+func (s *survey) each(ctx context.Context, hosts []uint64, query func(ctx context.Context, host uint64, other kvdpb.SeatsClient)) {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
+	var querying sync.WaitGroup
 	for _, host := range hosts {
 		if other, err := s.cfg.client(host); err == nil && s.cfg.Alive(host) {
-			asking.Go(func() { ask(ctx, host, other) })
+			querying.Go(func() { query(ctx, host, other) })
 		}
 	}
-	asking.Wait()
+	querying.Wait()
 }
 
 // client returns a client for another host, or nil for this host.

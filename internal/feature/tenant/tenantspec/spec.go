@@ -76,7 +76,7 @@ func (f limitField) parse(text string) (n uint64, err error) {
 	case f.isRate:
 		n, err = bytesize.ParseRate(text)
 	default:
-		n, err = bytesize.Parse(text)
+		n, err = bytesize.ParseSize(text)
 	}
 	if n > 0 && n < f.minBare && !strings.ContainsFunc(number, unicode.IsLetter) {
 		return 0, fmt.Errorf("%d is too small for a size without a unit: add one, as in %[1]dMiB, or write %[1]dB if you mean bytes", n)
@@ -265,7 +265,8 @@ func (w *tenant) parse(earlier []*Tenant, setting SettingParser) (*Tenant, error
 	t := &Tenant{}
 	errs := []error{
 		field("name", w.Name, func(text string) error {
-			if t.Name = text; !dnsLabel.MatchString(text) {
+			t.Name = text
+			if !dnsLabel.MatchString(text) {
 				return fmt.Errorf("%.80q is not a DNS label of up to 63 lowercase letters, digits and inner hyphens", text)
 			}
 			if slices.ContainsFunc(earlier, func(other *Tenant) bool { return other.Name == text }) {

@@ -59,7 +59,7 @@ this machine cannot use your credentials. Both are valid until you stop the comm
 		GroupID: cli.GroupID,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if port < 0 || port > 65535 {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--port is %d: it must be between 0 and 65535", port))
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--port is %d: it must be between 0 and 65535", port))
 			}
 			cmd.SilenceUsage = true
 			client, err := cli.Connect(cmd, global)
@@ -81,7 +81,7 @@ this machine cannot use your credentials. Both are valid until you stop the comm
 			calls = withContextName(calls, cli.ContextName(cmd))
 			listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()

@@ -45,7 +45,8 @@ func TestConsoleRequiresAccessCode(t *testing.T) {
 		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+front.Addr().String()+path, strings.NewReader(body))
 		require.NoError(t, err)
 		for i := 0; i < len(headers); i += 2 {
-			if r.Header.Set(headers[i], headers[i+1]); headers[i] == "Host" {
+			r.Header.Set(headers[i], headers[i+1])
+			if headers[i] == "Host" {
 				r.Host = headers[i+1]
 			}
 		}

@@ -189,13 +189,13 @@ func (l *loader) flush(r *keyRange) error {
 // revisions that it has, so it does not matter whether the failed call was applied.
 func (l *loader) sendSome(keys *kvdpb.RestoreRange, events []*kvdpb.HistoryEvent) (rest []*kvdpb.HistoryEvent, err error) {
 	failed := l.failed.Load()
-	small := failed != 0 && monotime.Since(failed) < outageTimeout
+	small := failed != 0 && monotime.MonoSince(failed) < outageTimeout
 	n, size := 0, int64(0)
 	for ; n < len(events) && (!small || size < smallBatchBytes || events[n].Revision == events[n-1].Revision); n++ {
 		size += rowBytes(events[n].Key, events[n].Value)
 	}
 	if err := l.send(l.ctx, l.messages(keys, events[:n])); err != nil {
-		l.failed.Store(monotime.Now())
+		l.failed.Store(monotime.MonoNow())
 		return events, err
 	}
 	l.progress.done.Add(size)
@@ -265,7 +265,7 @@ func (l *loader) sortBase(from *archive.Replay) error {
 				if err != nil {
 					return err
 				}
-				current, sorter = r, extsort.New(extsort.Options{Dir: dir, Space: scratch.Dir(dir)})
+				current, sorter = r, extsort.New(extsort.Options{Dir: dir, Space: scratch.ScratchDir(dir)})
 			}
 			key, value = etcdfile.AppendRevision(key[:0], rev), etcdfile.AppendKeyValue(value[:0], kv)
 			if err := sorter.Add(key, value); err != nil {

@@ -137,7 +137,7 @@ func (j *job) attempt(ctx context.Context) (int64, error) {
 // resume makes w select the data of the destination's unfinished restore, if the flags allow it.
 func (j *job) resume(w *archive.Wanted) {
 	r := j.before.Standby.GetRestore()
-	if r.GetTimeline() != w.Catalog.Line.String() || !j.Newest && r.Revision != w.Revision {
+	if r.GetTimeline() != w.Catalog.Timeline.String() || !j.Newest && r.Revision != w.Revision {
 		return
 	}
 	j.Say("Resuming the restore of revision %d.", r.Revision)
@@ -198,7 +198,7 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 		j.Say("Warning: %s", warning)
 	}
 	id := &kvdpb.StandbyRestore{
-		Timeline: w.Catalog.Line.String(), BaseRevision: from.BaseRevision, Compacted: from.Compacted, Revision: w.Revision, Hash: s.hash,
+		Timeline: w.Catalog.Timeline.String(), BaseRevision: from.BaseRevision, Compacted: from.Compacted, Revision: w.Revision, Hash: s.hash,
 	}
 	if j.finished(j.before, id) {
 		j.Say("An earlier run has completed this restore, and no key has changed since.")
@@ -210,7 +210,7 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 	}
 	err = j.retry(ctx, func() error {
 		now, err := j.admin.Begin(ctx, &kvdpb.RestoreBeginRequest{
-			Source: w.Catalog.Line.Cluster, Name: "backup " + id.Timeline, Restore: id, Options: j.options,
+			Source: w.Catalog.Timeline.Cluster, Name: "backup " + id.Timeline, Restore: id, Options: j.options,
 		})
 		j.begun = j.begun || err == nil || temporary(err) || ctx.Err() != nil
 		j.session.Store(now.GetStandby().GetSession())
@@ -274,7 +274,7 @@ const outageTimeout = 2 * time.Minute
 
 // retry repeats an idempotent request during an outage, and for as long as the cluster is full.
 func (j *job) retry(ctx context.Context, do func() error) error {
-	delay := backoff.New(50*time.Millisecond, 2*time.Second)
+	delay := backoff.NewBackoff(50*time.Millisecond, 2*time.Second)
 	var since time.Time
 	for {
 		err := do()

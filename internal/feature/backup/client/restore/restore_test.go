@@ -83,7 +83,7 @@ func TestResumingAnOlderRevisionWarns(t *testing.T) {
 		w := archive.Wanted{Catalog: &archive.Catalog{}, Revision: newest}
 		j := &job{
 			Config: Config{Newest: true, Say: func(format string, args ...any) { said += fmt.Sprintf(format, args...) }},
-			before: &kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Restore: &kvdpb.StandbyRestore{Timeline: w.Catalog.Line.String(), Revision: 20}}},
+			before: &kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Restore: &kvdpb.StandbyRestore{Timeline: w.Catalog.Timeline.String(), Revision: 20}}},
 		}
 		j.resume(&w)
 		require.EqualValues(t, 20, w.Revision)
@@ -100,7 +100,7 @@ func TestResumeKeepsTheOptionsThatTheFlagsOmit(t *testing.T) {
 		flags.Say = t.Logf
 		j := &job{Config: flags, options: flags.optionsFor(&w), before: &kvdpb.StandbyStatus{Standby: unfinished}}
 		j.resume(&w)
-		unfinished.Restore, unfinished.RestoreOptions = &kvdpb.StandbyRestore{Timeline: w.Catalog.Line.String(), Revision: 20}, j.options
+		unfinished.Restore, unfinished.RestoreOptions = &kvdpb.StandbyRestore{Timeline: w.Catalog.Timeline.String(), Revision: 20}, j.options
 		return []any{int(j.options.Bump), w.At}
 	}
 	bare, chosen, end := Config{Newest: true, DefaultBump: true}, time.Unix(100, 0), time.Unix(900, 0)

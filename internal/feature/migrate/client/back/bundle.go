@@ -54,7 +54,7 @@ type touch struct {
 // applied. An inner node has a compare (the field ask) and one child for each outcome. A leaf has
 // no compare. It stores the number of applied revisions in the field "has".
 type fork struct {
-	ask     *etcdserverpb.Compare
+	compare *etcdserverpb.Compare
 	yes, no *fork
 	has     int
 }
@@ -103,8 +103,8 @@ func (b *bundle) tell(least, most int) *fork {
 			if at <= least || at > most {
 				continue
 			}
-			if ask := b.asks(least, at, most); ask != nil {
-				f := &fork{ask: ask, yes: b.tell(at, most), no: b.tell(least, at-1)}
+			if ask := b.appliedCompare(least, at, most); ask != nil {
+				f := &fork{compare: ask, yes: b.tell(at, most), no: b.tell(least, at-1)}
 				if f.yes == nil || f.no == nil {
 					return nil
 				}
@@ -115,10 +115,10 @@ func (b *bundle) tell(least, most int) *fork {
 	return nil
 }
 
-// asks returns an etcd compare that tests whether the etcd has applied b.steps[at-1], which is one
+// appliedCompare returns an etcd compare that tests whether the etcd has applied b.steps[at-1], which is one
 // revision of the bundle. The compare is valid only while the number of applied revisions is in the
 // range [least, most]. asks returns nil if there is no such compare.
-func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
+func (b *bundle) appliedCompare(least, at, most int) *etcdserverpb.Compare {
 	s := b.steps[at-1]
 	for _, e := range s.events[:min(len(s.events), joinedEvents)] {
 		deletes, clear := e.Type == mvccpb.Event_DELETE, true
@@ -168,12 +168,12 @@ func (b *bundle) request(ops [][]*etcdserverpb.RequestOp) *etcdserverpb.TxnReque
 }
 
 func (f *fork) request(ops [][]*etcdserverpb.RequestOp) *etcdserverpb.TxnRequest {
-	return &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{f.ask}, Success: f.yes.ops(ops), Failure: f.no.ops(ops)}
+	return &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{f.compare}, Success: f.yes.ops(ops), Failure: f.no.ops(ops)}
 }
 
 func (f *fork) ops(ops [][]*etcdserverpb.RequestOp) []*etcdserverpb.RequestOp {
 	switch {
-	case f.ask != nil:
+	case f.compare != nil:
 		return []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: f.request(ops)}}}
 	case f.has == len(ops):
 		return nil
@@ -190,7 +190,7 @@ func (b *bundle) had(resp *etcdserverpb.TxnResponse) int {
 		} else {
 			at = at.no
 		}
-		if at.ask == nil {
+		if at.compare == nil {
 			return at.has
 		}
 	}

@@ -155,7 +155,7 @@ func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 // BenchmarkBack reports how many revisions per second are replicated to an etcd with a backlog.
 func BenchmarkBack(b *testing.B) {
 	const revisions = 30_000
-	ctx, cancel := context.WithTimeout(b.Context(), patience)
+	ctx, cancel := context.WithTimeout(b.Context(), testTimeout)
 	defer cancel()
 	from := start(ctx, b, cluster.Options{Binary: binaries.kvd})
 	client := connect(b, from.Endpoints()...)

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// patience is the timeout of a whole test.
-const patience = 2 * time.Minute
+// testTimeout is the timeout of a whole test.
+const testTimeout = 2 * time.Minute
 
 // kill9 is the signal that simulates a crash of a process.
 const kill9 = syscall.SIGKILL
@@ -67,7 +67,7 @@ func etcd(dir string) (string, error) {
 
 // testContext returns the context of a whole test.
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }

@@ -284,8 +284,8 @@ func TestClientsBehindProxySeeNoErrorsDuringMigration(t *testing.T) {
 	}
 	working := func(n int64) {
 		t.Helper()
-		goal := tr.answered.Load() + n
-		waitFor(ctx, t, "clients work", func() bool { return tr.answered.Load() >= goal })
+		goal := tr.responded.Load() + n
+		waitFor(ctx, t, "clients work", func() bool { return tr.responded.Load() >= goal })
 	}
 	holder, held := tr.lock(ctx, t, 1001, url)
 	require.NoError(t, held.Lock(ctx))

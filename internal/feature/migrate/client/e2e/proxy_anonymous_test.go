@@ -26,10 +26,10 @@ func TestProxyDoesNotLendItsCertificateToClients(t *testing.T) {
 			cert, key, err := certs.Client(t.TempDir(), "root")
 			require.NoError(t, err)
 			c := start(ctx, t, cluster.Options{Binary: binary, Members: 1, ClientTLS: certs})
-			url := "http://" + loopback.Address(t)
+			url := "http://" + loopback.LoopbackAddress(t)
 			// With --to, the proxy also sends its own requests, which do use the certificate.
 			runProxy(t, url, "--from", c.Endpoints()[0], "--from-cacert", certs.CA, "--from-cert", cert, "--from-key", key,
-				"--to", "http://"+loopback.Address(t))
+				"--to", "http://"+loopback.LoopbackAddress(t))
 			anonymous := connect(t, url)
 			_, err = anonymous.Put(ctx, "key", "secret")
 			require.NoError(t, err)

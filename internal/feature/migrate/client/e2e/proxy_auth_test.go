@@ -41,7 +41,7 @@ func TestRunningProxyAuthenticatesAfterAuthIsEnabled(t *testing.T) {
 	require.NoError(t, err)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, ClientTLS: certs})
 	next := start(ctx, t, cluster.Options{Binary: binaries.kvd, ClientTLS: certs})
-	url := "http://" + loopback.Address(t)
+	url := "http://" + loopback.LoopbackAddress(t)
 	runProxy(t, url, "--user", "root:secret",
 		"--from", old.Endpoints()[0], "--from-cacert", certs.CA, "--from-cert", certs.ClientCert, "--from-key", certs.ClientKey,
 		"--to", next.Endpoints()[0], "--to-cacert", certs.CA, "--to-cert", certs.ClientCert, "--to-key", certs.ClientKey)

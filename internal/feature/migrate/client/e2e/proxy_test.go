@@ -36,7 +36,7 @@ import (
 // startProxy runs kvd proxy between two clusters and returns its URL.
 func startProxy(t *testing.T, from, to []string) string {
 	t.Helper()
-	url := "http://" + loopback.Address(t)
+	url := "http://" + loopback.LoopbackAddress(t)
 	runProxy(t, url, "--from", strings.Join(from, ","), "--to", strings.Join(to, ","))
 	waitFor(t.Context(), t, "the proxy listens", func() bool {
 		resp, err := http.Get(url + "/proxy")
@@ -83,10 +83,10 @@ type traffic struct {
 	recorder *history.Recorder
 	// seed determines the clients' requests. pace is the delay between a client's requests; 0 means
 	// a few milliseconds.
-	seed     uint64
-	pace     time.Duration
-	answered atomic.Int64
-	failed   sync.Map
+	seed      uint64
+	pace      time.Duration
+	responded atomic.Int64
+	failed    sync.Map
 	// lost is the time when a member was last killed. excused counts the writes that failed because
 	// a member was killed.
 	lost    atomic.Int64
@@ -138,7 +138,7 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 			_, err := tr.recorder.Do(ctx, kv, id, name, req)
 			cancel()
 			tr.note(fmt.Sprintf("client %d, request %d", id, n), req, err)
-			tr.answered.Add(1)
+			tr.responded.Add(1)
 		}
 	})
 }
@@ -169,8 +169,8 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	}
 	working := func(what string, n int64) {
 		t.Helper()
-		goal := tr.answered.Load() + n
-		waitFor(ctx, t, what, func() bool { return tr.answered.Load() >= goal })
+		goal := tr.responded.Load() + n
+		waitFor(ctx, t, what, func() bool { return tr.responded.Load() >= goal })
 	}
 	working("clients work through the proxies", 300)
 
@@ -284,7 +284,7 @@ func TestProxyWithTLSAndAuthKeepsServingWhenMembersAreKilled(t *testing.T) {
 	c := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3, ClientTLS: certs})
 	protect(ctx, t, c)
 
-	url := "https://" + loopback.Address(t)
+	url := "https://" + loopback.LoopbackAddress(t)
 	runProxy(t, url, "--from", strings.Join(c.Endpoints(), ","), "--from-cacert", certs.CA, "--from-cert", certs.ClientCert, "--from-key", certs.ClientKey,
 		"--user", "root:secret", "--cert-file", certs.ServerCert, "--key-file", certs.ServerKey, "--trusted-ca-file", certs.CA, "--client-cert-auth")
 	secure, err := certs.ClientConfig()

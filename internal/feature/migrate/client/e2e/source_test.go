@@ -114,7 +114,7 @@ func TestSourceReaderGetsAllKeysAndEventsDespiteFaults(t *testing.T) {
 	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			c := start(ctx, t, cluster.Options{Binary: binary, Members: 3})
 			writes := connect(t, c.Endpoints()...)
@@ -214,7 +214,7 @@ func TestSourceReaderReadsLeasesAndFollowsUserChanges(t *testing.T) {
 	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			c := start(ctx, t, cluster.Options{Binary: binary})
 			client := connect(t, c.Endpoints()...)

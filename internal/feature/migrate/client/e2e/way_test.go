@@ -60,8 +60,8 @@ func (w *way) cut(meanwhile func()) {
 // work waits until the clients have received the given number of additional responses.
 func (w *way) work(answers int64) {
 	w.t.Helper()
-	goal := w.tr.answered.Load() + answers
-	waitFor(w.ctx, w.t, "clients are answered", func() bool { return w.tr.answered.Load() >= goal })
+	goal := w.tr.responded.Load() + answers
+	waitFor(w.ctx, w.t, "clients are answered", func() bool { return w.tr.responded.Load() >= goal })
 }
 
 // turned waits until all proxies forward requests to the given cluster, "from" or "to".
@@ -84,7 +84,8 @@ func (w *way) tool(command *exec.Cmd) (kill func()) {
 		_ = command.Wait()
 	}()
 	w.t.Cleanup(func() { // canceling the test's context has killed the command
-		if <-ended; w.t.Failed() {
+		<-ended
+		if w.t.Failed() {
 			w.t.Logf("%s: %v: %s", command.Args, command.ProcessState, &out)
 		}
 	})

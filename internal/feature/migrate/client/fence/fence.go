@@ -192,7 +192,8 @@ func IsKvd(ctx context.Context, client *clientv3.Client) (bool, error) {
 func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, err error) {
 	err = retrier.Do(ctx, "reading the capabilities", func(ctx context.Context) error {
 		now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
-		if can = now.GetCapabilities().GetStopsRenewals(); retry.CodeOf(err) == codes.Unimplemented {
+		can = now.GetCapabilities().GetStopsRenewals()
+		if retry.CodeOf(err) == codes.Unimplemented {
 			return nil
 		}
 		return err

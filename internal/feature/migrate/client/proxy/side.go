@@ -75,7 +75,7 @@ func connect(name string, s Side) (*side, error) {
 	}
 	if s.User != "" {
 		config.Username, config.Password, config.DialTimeout = s.User, s.Password, checkTimeout
-		relogin.Use(&config)
+		relogin.UseRelogin(&config)
 		to.login = &config
 	}
 	return to, nil

@@ -58,8 +58,8 @@ type watching struct {
 	// respond.
 	outbox   []*etcdserverpb.WatchRequest
 	awaiting []*watcher
-	// asked counts the client's unanswered progress requests.
-	asked int
+	// progressRequests counts the client's unanswered progress requests.
+	progressRequests int
 }
 
 // maxWaiting is how many of a client's requests are buffered before the proxy stops reading.
@@ -205,7 +205,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 				return err
 			}
 		case response := <-responses:
-			if err := w.answer(response); err != nil {
+			if err := w.respond(response); err != nil {
 				return err
 			}
 		case <-where.over:
@@ -234,7 +234,7 @@ func (w *watching) resume() error {
 		watcher.came = 0
 		w.create(watcher)
 	}
-	for range w.asked {
+	for range w.progressRequests {
 		w.outbox = append(w.outbox, progress)
 	}
 	return nil
@@ -301,7 +301,7 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 			}
 		}
 	case *etcdserverpb.WatchRequest_ProgressRequest:
-		w.asked++
+		w.progressRequests++
 		w.outbox = append(w.outbox, progress)
 	}
 	return nil
@@ -322,9 +322,9 @@ func now(ctx context.Context, side *side, key []byte) int64 {
 	return resp.Header.GetRevision() + 1
 }
 
-// answer forwards a server's watch response to the client, without the events that the client
+// respond forwards a server's watch response to the client, without the events that the client
 // already has. It also advances the revision at which the watch would resume.
-func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
+func (w *watching) respond(response *etcdserverpb.WatchResponse) error {
 	if response.Created {
 		if len(w.awaiting) == 0 {
 			return status.Error(codes.Internal, "kvd proxy: the server sent a response for an unknown watch")
@@ -355,10 +355,10 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 		for _, watcher := range w.watchers {
 			watcher.reach(response.Header.GetRevision())
 		}
-		if w.asked == 0 {
+		if w.progressRequests == 0 {
 			return nil // catchUp requested this notification
 		}
-		w.asked--
+		w.progressRequests--
 		return w.tell(response)
 	}
 	response.WatchId--

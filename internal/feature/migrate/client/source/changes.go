@@ -54,8 +54,8 @@ const (
 	// messageBytes is the maximum size of a watch response. After a larger response, the watch is
 	// reopened with fragmentation enabled.
 	messageBytes = 256 << 20
-	// askInterval is how often a progress notification is requested on an idle stream.
-	askInterval = 250 * time.Millisecond
+	// progressInterval is how often a progress notification is requested on an idle stream.
+	progressInterval = 250 * time.Millisecond
 	// silence is how long a watch stream may deliver nothing before it is reopened, possibly on
 	// another member. silenceOfFragments is the same timeout for a stream with fragmentation
 	// enabled, because etcd builds fragments slowly.
@@ -160,7 +160,7 @@ func (f *following) watch(ctx context.Context) error {
 	defer asking.Wait()
 	defer cancel(nil)
 	f.told.Store(f.place.reached)
-	asking.Go(func() { f.keepAsking(ctx, cancel, stream, &heard, patient) })
+	asking.Go(func() { f.keepRequestingProgress(ctx, cancel, stream, &heard, patient) })
 	for {
 		resp, err := stream.Recv()
 		if err != nil {
@@ -210,7 +210,7 @@ var errSilent = errors.New("the source has stopped responding")
 // pulse records when the watch stream last received a response, to detect a silent stream.
 type pulse struct{ last atomic.Int64 }
 
-func (p *pulse) beat() { p.last.Store(monotime.Now()) }
+func (p *pulse) beat() { p.last.Store(monotime.MonoNow()) }
 
 // hold suspends the watch stream's idle timeout until the next call of pulse.beat. It is used while
 // Follow's callback runs, because nothing is read from the stream during that time.
@@ -221,16 +221,16 @@ func (p *pulse) silent() time.Duration {
 	if last == math.MaxInt64 {
 		return 0
 	}
-	return monotime.Since(last)
+	return monotime.MonoSince(last)
 }
 
-// keepAsking requests progress notifications while the watch stream is idle. It cancels the stream
+// keepRequestingProgress requests progress notifications while the watch stream is idle. It cancels the stream
 // if the source sends nothing for longer than the given timeout.
-func (f *following) keepAsking(
+func (f *following) keepRequestingProgress(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
-	for range timeutil.EveryAfter(ctx, askInterval) {
+	for range timeutil.EveryAfter(ctx, progressInterval) {
 		switch silent := heard.silent(); {
 		case silent > patient:
 			// A silent stream may still be healthy: etcd sends no progress notification to a watch
@@ -244,7 +244,7 @@ func (f *following) keepAsking(
 				return
 			}
 			heard.beat()
-		case silent < askInterval/2:
+		case silent < progressInterval/2:
 		case stream.Send(ask) != nil:
 			return // the receiving goroutine gets the error
 		}

@@ -19,8 +19,8 @@ import (
 type largeServer struct {
 	etcdserverpb.UnimplementedWatchServer
 	etcdserverpb.UnimplementedMaintenanceServer
-	events []*mvccpb.Event
-	asked  chan bool
+	events    []*mvccpb.Event
+	requested chan bool
 }
 
 func (s *largeServer) Status(context.Context, *etcdserverpb.StatusRequest) (*etcdserverpb.StatusResponse, error) {
@@ -33,7 +33,7 @@ func (s *largeServer) Watch(stream etcdserverpb.Watch_WatchServer) error {
 		return err
 	}
 	create := req.GetCreateRequest()
-	s.asked <- create.Fragment
+	s.requested <- create.Fragment
 	header := &etcdserverpb.ResponseHeader{Revision: 5}
 	if err := stream.Send(&etcdserverpb.WatchResponse{Header: header, Created: true}); err != nil {
 		return err
@@ -58,7 +58,7 @@ func (s *largeServer) Watch(stream etcdserverpb.Watch_WatchServer) error {
 func TestWatchEnablesFragmentationAfterOversizedResponse(t *testing.T) {
 	listen, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	large := &largeServer{asked: make(chan bool, 3)}
+	large := &largeServer{requested: make(chan bool, 3)}
 	for i := range 100 {
 		large.events = append(large.events, &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: fmt.Appendf(nil, "k%02d", i), Value: make([]byte, 100), ModRevision: 5}})
 	}
@@ -85,9 +85,9 @@ func TestWatchEnablesFragmentationAfterOversizedResponse(t *testing.T) {
 			return nil
 		})
 	}()
-	require.False(t, <-large.asked)
-	require.True(t, <-large.asked)
-	require.False(t, <-large.asked)
+	require.False(t, <-large.requested)
+	require.True(t, <-large.requested)
+	require.False(t, <-large.requested)
 	cancel(enough)
 	require.ErrorIs(t, <-ended, enough)
 	require.Equal(t, 100, events)

@@ -26,7 +26,7 @@ func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err er
 	defer cancel()
 	// Start a new replication session first. The standby rejects requests from earlier sessions, so
 	// a cutover request that is still in flight can no longer succeed.
-	for delay := backoff.New(pauseFirst, pauseMax); ; {
+	for delay := backoff.NewBackoff(pauseFirst, pauseMax); ; {
 		_, failed := c.enter(ctx, true)
 		if failed == nil {
 			break

@@ -33,7 +33,7 @@ import (
 func startCluster(t *testing.T, n int) []*clientv3.Client {
 	peers, initial := make([]string, n), make([]string, n)
 	for i := range n {
-		peers[i] = "http://" + loopback.Address(t)
+		peers[i] = "http://" + loopback.LoopbackAddress(t)
 		initial[i] = fmt.Sprintf("m%d=%s", i, peers[i])
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -41,7 +41,7 @@ func startCluster(t *testing.T, n int) []*clientv3.Client {
 	clients, members, errs := make([]*clientv3.Client, n), make([]*server.Member, n), make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {
-		url := "http://" + loopback.Address(t)
+		url := "http://" + loopback.LoopbackAddress(t)
 		inv, err := config.Parse([]string{
 			"--name", fmt.Sprint("m", i), "--data-dir", t.TempDir(), "--initial-cluster", strings.Join(initial, ","),
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
@@ -58,7 +58,8 @@ func startCluster(t *testing.T, n int) []*clientv3.Client {
 	wg.Wait()
 	t.Cleanup(func() {
 		for i, m := range members {
-			if _ = clients[i].Close(); m != nil {
+			_ = clients[i].Close()
+			if m != nil {
 				wg.Go(m.Close)
 			}
 		}
@@ -134,7 +135,7 @@ func TestStandbyReplicatesSourceAndContinuesAfterCutover(t *testing.T) {
 	ctx := t.Context()
 	lease, err := from.Grant(ctx, 600)
 	require.NoError(t, err)
-	rng := testseed.Shared(testseed.New(t))
+	rng := testseed.SharedRand(testseed.NewSeed(t))
 	write := func(i int) {
 		key := fmt.Sprintf("key/%03d", rng.IntN(300))
 		var err error

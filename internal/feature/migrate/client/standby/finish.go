@@ -16,7 +16,7 @@ import (
 // users and leases, and compares the recently changed keys. It then makes the standby writable, but
 // not before the time earliest. It retries after temporary errors.
 func (c *Replicator) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
-	for delay := backoff.New(pauseFirst, pauseMax); ; {
+	for delay := backoff.NewBackoff(pauseFirst, pauseMax); ; {
 		err := c.finishOnce(ctx, turn, revision, earliest)
 		if err == nil {
 			return nil

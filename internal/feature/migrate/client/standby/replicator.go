@@ -180,7 +180,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 	}
 	c.source = state.ClusterID
 	var now *kvdpb.StandbyStatus
-	for delay := backoff.New(pauseFirst, pauseMax); now == nil; {
+	for delay := backoff.NewBackoff(pauseFirst, pauseMax); now == nil; {
 		now, err = c.enter(ctx, false)
 		if err = c.judge(ctx, err, delay.Next()); err != nil {
 			return err
@@ -198,7 +198,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	for delay := backoff.New(pauseFirst, pauseMax); ; {
+	for delay := backoff.NewBackoff(pauseFirst, pauseMax); ; {
 		if copies {
 			err = c.copy(ctx)
 			if copies = err != nil; !copies {
@@ -229,7 +229,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 // resume prepares to continue replicating changes to a standby that already has a complete copy
 // from an earlier run.
 func (c *Replicator) resume(ctx context.Context) error {
-	for delay := backoff.New(pauseFirst, pauseMax); ; {
+	for delay := backoff.NewBackoff(pauseFirst, pauseMax); ; {
 		err := c.readUsers(ctx)
 		if err == nil && c.rereadLeases {
 			err = c.copyLeases(ctx)

@@ -182,7 +182,8 @@ func spanOnce(ctx context.Context, from, standby *source.Source, after []byte) (
 		if page, rest, err = standby.Span(ctx, revision, at, s.last); err != nil {
 			return nil, err
 		}
-		if got = append(got, page...); len(page) > 0 {
+		got = append(got, page...)
+		if len(page) > 0 {
 			at = page[len(page)-1].Key
 		}
 	}

@@ -50,11 +50,11 @@ func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.Req
 		if each < 2 {
 			break
 		}
-		room := width
+		capacity := width
 		for range levels - 1 {
-			room *= each
+			capacity *= each
 		}
-		if room >= len(ops) {
+		if capacity >= len(ops) {
 			return nest(ops, width, each), nil
 		}
 	}

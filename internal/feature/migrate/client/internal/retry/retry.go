@@ -18,7 +18,7 @@ import (
 const Attempt = 30 * time.Second
 
 // Backoff returns the delays between the attempts of one request.
-func Backoff() backoff.Backoff { return backoff.New(50*time.Millisecond, 2*time.Second) }
+func Backoff() backoff.Backoff { return backoff.NewBackoff(50*time.Millisecond, 2*time.Second) }
 
 // Retrier retries requests and reports the failures. The zero value reports nothing.
 type Retrier struct {
