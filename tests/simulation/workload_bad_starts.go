@@ -82,7 +82,10 @@ func (r *round) expectExit(m *member, want string, cause func()) {
 	r.OnExit = func(machine *whole.Machine, err error) {
 		if machine != m.Machine {
 			r.exited(machine, err)
-		} else if exited = true; err == nil || !strings.Contains(err.Error(), want) {
+			return
+		}
+		exited = true
+		if err == nil || !strings.Contains(err.Error(), want) {
 			r.Fail("%s exited with %v instead of %q", m.Name, err, want)
 		}
 	}
