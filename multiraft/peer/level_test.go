@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A member of the first release sends no level. It is rejected at every level of the cluster, and is
-// told how to upgrade.
+// A member of the first release sends no level. It is rejected at every level of the cluster, and
+// is told how to upgrade.
 func TestMembersThatAreTooOldAreRejected(t *testing.T) {
 	n := newTestNet(t)
 	var level atomic.Uint32
