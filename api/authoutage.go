@@ -167,7 +167,7 @@ func (o *outage) awaitRevision(revision int64) error {
 			if isClosed(o.regained) {
 				return rpctypes.ErrGRPCNoLeader
 			}
-			atomicmax.Raise(&o.revision, revision)
+			atomicmax.RaiseAtomic(&o.revision, revision)
 			return nil
 		}
 	}

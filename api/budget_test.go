@@ -37,8 +37,8 @@ func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
 	cfg.Ports, cfg.Usage = nil, usage.New(usage.Config{}) // the fixture's server is running its recorder
 	cfg.add(
-		historyservice.New(struct{ historyservice.Store }{}, nil), historyservice.NewUndo(struct{ historyservice.Router }{}, cfg.Leases, nil),
-		migrateservice.New(kvdpb.UnimplementedStandbyAdminServer{}), tenantservice.New(kvdpb.UnimplementedTenantAdminServer{}),
+		historyservice.NewService(struct{ historyservice.HistoryStore }{}, nil), historyservice.NewUndo(struct{ historyservice.Router }{}, cfg.Leases, nil),
+		migrateservice.NewService(kvdpb.UnimplementedStandbyAdminServer{}), tenantservice.NewService(kvdpb.UnimplementedTenantAdminServer{}),
 	)
 	withConsole(&cfg)
 	withDebug(&cfg, diagnosticsservice.DebugConfig{Pprof: true, Traces: true})
@@ -154,7 +154,7 @@ func TestStatusAndDeletesSucceedWhenTrafficLimitIsExhausted(t *testing.T) {
 
 func TestAuditLogRecordsAdminCallsAndFailedLogins(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
-	features, err := combine([]feature.Feature{tenantservice.New(kvdpb.UnimplementedTenantAdminServer{})})
+	features, err := combine([]feature.Feature{tenantservice.NewService(kvdpb.UnimplementedTenantAdminServer{})})
 	require.NoError(t, err)
 	a := &auditor{admit: &admission.Control{Auth: authOff(t)}, policies: features.policies, log: zap.New(core)}
 	call := func(method string, req any, result error) []observer.LoggedEntry {

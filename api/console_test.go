@@ -21,7 +21,7 @@ func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
 	} {
 		f := newFixture(t, func(c *Config) {
 			c.Gateway = row.gateway
-			c.add(webconsole.New(row.console, row.gateway))
+			c.add(webconsole.NewConsoleService(row.console, row.gateway))
 		})
 		code, body := f.request(http.MethodGet, "/console/", "")
 		require.Equal(t, row.code, code, row)

@@ -390,7 +390,7 @@ func authOff(t testing.TB) *auth.Service {
 	return service
 }
 
-// fakeMember is the Store and the Health of a member that has all its data.
+// fakeMember is the LimitStore and the Health of a member that has all its data.
 type fakeMember struct{ shardsErr error }
 
 func (fakeMember) Report() Storage {
@@ -411,28 +411,28 @@ func (noSnapshots) Begin(context.Context) (*backup.Begun, error) {
 
 // withShardAdmin adds the features that make up the ShardAdmin service. Only the methods that
 // package shards and status provide may be called.
-func withShardAdmin(c *Config, status healthservice.Sources, operations shards.Operations) {
+func withShardAdmin(c *Config, status healthservice.ServiceSources, operations shards.ShardOperations) {
 	r := c.Router.(*fakeRouter)
 	c.Features = []feature.Feature{
-		shards.New(shards.Config{
+		shards.NewShardService(shards.ShardServiceConfig{
 			Router: r, Cluster: c.Cluster, Operations: operations, SplitAt: r.Split, Remove: c.Membership.RemoveMember,
 			Alive: func(uint64) bool { return true },
 		}),
-		healthservice.New(status),
-		diagnosticsservice.New(struct{ diagnosticsservice.Reports }{}, c.Leases, nil, nil),
-		ratelimits.New(struct{ ratelimits.Store }{}, nil),
+		healthservice.NewService(status),
+		diagnosticsservice.NewService(struct{ diagnosticsservice.Reports }{}, c.Leases, nil, nil),
+		ratelimits.NewLimitService(struct{ ratelimits.LimitStore }{}, nil),
 	}
 }
 
 // isReady is the status of a member whose replicas have caught up.
-var isReady = healthservice.Sources{Ready: func() error { return nil }}
+var isReady = healthservice.ServiceSources{Ready: func() error { return nil }}
 
 func (c *Config) add(f ...feature.Feature) { c.Features = append(c.Features, f...) }
 
 // withConsole enables the console and the JSON gateway.
 func withConsole(c *Config) {
 	c.Gateway = true
-	c.add(webconsole.New(true, true))
+	c.add(webconsole.NewConsoleService(true, true))
 }
 
 // withDebug adds the debug endpoints. Call it after setting c.Auth and c.Logger.

@@ -18,7 +18,7 @@ type headers struct {
 }
 
 // note must be called before a revision is sent to a client.
-func (h headers) note(revision int64) { atomicmax.Raise(h.returned, revision) }
+func (h headers) note(revision int64) { atomicmax.RaiseAtomic(h.returned, revision) }
 
 // fill sets the fields of a header. revision is 0 for a response without a revision.
 func (h headers) fill(to *pb.ResponseHeader, revision int64) {

@@ -90,7 +90,7 @@ func TestReadyzFailsOnLearners(t *testing.T) {
 func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 	lacks, stuck := errors.New("the replica of shard 7 has not caught up"), error(nil)
 	f := newFixture(t, func(c *Config) {
-		withShardAdmin(c, healthservice.Sources{Ready: func() error { return lacks }}, &fakeOperations{})
+		withShardAdmin(c, healthservice.ServiceSources{Ready: func() error { return lacks }}, &fakeOperations{})
 		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": func(context.Context) error { return stuck }}})
 	})
 	defer http.DefaultClient.CloseIdleConnections()

@@ -34,7 +34,7 @@ type kvServer struct {
 	writes          *overload.Shedder
 	stats           *callStats
 	meters          *meters
-	busy            *busy.Sampler
+	busy            *busy.BusySampler
 	routeQueries    *atomic.Int64
 	maxTxnOps       int
 	maxRequestBytes int
@@ -131,7 +131,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 			call.keepTurn(r) // the gateway has yet to encode the response
 		}
 	}
-	if servedby.Asked(ctx) {
+	if servedby.Requested(ctx) {
 		s.reportServedBy(ctx, m, &res)
 	}
 	by.revision = res.Revision
@@ -266,7 +266,7 @@ func (s *Server) KVRequests() (all, routeQueries int64) {
 func (s *kvServer) reportServedBy(ctx context.Context, req proto.Message, res *router.Response) {
 	s.routeQueries.Add(1)
 	m := &kvdpb.ServedBy{GatewayMemberId: s.member}
-	defer func() { servedby.Answer(ctx, m) }()
+	defer func() { servedby.Respond(ctx, m) }()
 	if res.Shard == nil || res.Owner == 0 {
 		return
 	}

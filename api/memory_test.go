@@ -220,7 +220,7 @@ func withConn(ctx context.Context, c *trackedConn) context.Context {
 }
 
 func TestRequestIsChargedForItsDecodedSize(t *testing.T) {
-	f, _, conn := smallTenant(t, func(c *Config) { c.add(migrateservice.New(kvdpb.UnimplementedStandbyAdminServer{})) })
+	f, _, conn := smallTenant(t, func(c *Config) { c.add(migrateservice.NewService(kvdpb.UnimplementedStandbyAdminServer{})) })
 	send := func(users int) error {
 		req := &kvdpb.StandbyUsersRequest{Users: &kvdpb.AuthState{Users: make([]*kvdpb.AuthUser, users)}}
 		_, err := kvdpb.NewStandbyAdminClient(conn).Users(t.Context(), req)

@@ -205,7 +205,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 }
 
 // Histogram converts a snapshot of a histogram to a metric in seconds.
-func Histogram(d *prometheus.Desc, s histogram.Snapshot, labels ...string) prometheus.Metric {
+func Histogram(d *prometheus.Desc, s histogram.HistogramSnapshot, labels ...string) prometheus.Metric {
 	buckets := make(map[float64]uint64, len(s.Bounds))
 	for i, bound := range s.Bounds {
 		buckets[bound.Seconds()] = s.Cumulative[i]

@@ -25,7 +25,7 @@ type shedders struct{ writes, revocations *overload.Shedder }
 
 func newShedders(timeout time.Duration, log *zap.Logger) shedders {
 	create := func(name string, minBacklog int64) *overload.Shedder {
-		return overload.New(overload.Config{
+		return overload.NewShedder(overload.ShedderConfig{
 			MinBacklog: minBacklog, Timeout: timeout, Short: pressure.Short, Logger: log.With(zap.String("backlog", name)),
 		})
 	}
@@ -62,13 +62,13 @@ func (s *Server) shed(ctx context.Context, method string) error {
 }
 
 // beginWrite counts a request toward the member's backlog, unless it only reads.
-func (s *kvServer) beginWrite(m proto.Message) overload.Write {
+func (s *kvServer) beginWrite(m proto.Message) overload.ShedderWrite {
 	switch m := m.(type) {
 	case *pb.RangeRequest:
-		return overload.Write{}
+		return overload.ShedderWrite{}
 	case *pb.TxnRequest:
 		if check.ReadOnly(m) {
-			return overload.Write{}
+			return overload.ShedderWrite{}
 		}
 	}
 	return s.writes.Begin()

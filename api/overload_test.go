@@ -19,7 +19,7 @@ import (
 // beginBacklog begins many writes. It returns a function that ends half of them late, every second
 // one with a timeout.
 func beginBacklog(t *testing.T, s *overload.Shedder) (timeOut func()) {
-	backlog := make([]overload.Write, 1000)
+	backlog := make([]overload.ShedderWrite, 1000)
 	for i := range backlog {
 		backlog[i] = s.Begin()
 	}

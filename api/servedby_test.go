@@ -22,11 +22,11 @@ func TestResponseTrailerNamesShardOwnerIfClientAsksForIt(t *testing.T) {
 	put := func(asks bool) *kvdpb.ServedBy {
 		ctx, trailer := t.Context(), metadata.MD{}
 		if asks {
-			ctx = metadata.NewOutgoingContext(ctx, servedby.Question())
+			ctx = metadata.NewOutgoingContext(ctx, servedby.Request())
 		}
 		_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k")}, grpc.Trailer(&trailer))
 		require.NoError(t, err)
-		return servedby.Answered(trailer)
+		return servedby.FromTrailer(trailer)
 	}
 	for _, c := range []struct {
 		shard *kvdpb.Descriptor

@@ -36,7 +36,7 @@ type slowLog struct {
 	// after is the duration above which a request is logged as slow. 0 disables the warnings.
 	after time.Duration
 	// recent keeps the slowest recent requests, and user returns the user of a request.
-	recent *slowest.List[*kvdpb.SlowRequest]
+	recent *slowest.SlowestList[*kvdpb.SlowRequest]
 	user   func(ctx context.Context) string
 	// These fields limit the rate of warnings. The field second is the current Unix time in
 	// seconds, and count is the number of warnings within that second. omitted is the number of
@@ -67,7 +67,7 @@ type execution struct {
 
 func (l *slowLog) done(ctx context.Context, c slowCall) {
 	if now := c.began.Add(c.took); l.recent.Wants(c.took, now) {
-		l.recent.Add(slowest.Entry[*kvdpb.SlowRequest]{At: now, Took: c.took, What: l.describe(ctx, c)})
+		l.recent.Add(slowest.SlowestEntry[*kvdpb.SlowRequest]{At: now, Took: c.took, What: l.describe(ctx, c)})
 	}
 	level := zap.DebugLevel
 	if l.after > 0 && c.took > l.after {

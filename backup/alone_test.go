@@ -154,7 +154,7 @@ func (s *survivor) stage(id uint64, packed bool) {
 	}
 	for _, key := range [][]byte{keyspace.Min(), userKey("m")} {
 		if packed {
-			part.PackedParticipants = partlist.Append(part.PackedParticipants, partlist.Participant{Key: key})
+			part.PackedParticipants = partlist.AppendPart(part.PackedParticipants, partlist.Participant{Key: key})
 		} else {
 			part.Participants = append(part.Participants, &kvdpb.KeySpan{Start: key})
 		}

@@ -28,7 +28,7 @@ type shardTxns struct {
 	// read from this shard. A shard applies revisions in order, so the replica has all writes up to
 	// it.
 	revision int64
-	// commits and forgotten are those of rafttail.Copy, if the pinned replica is such a copy.
+	// commits and forgotten are those of rafttail.TailCopy, if the pinned replica is such a copy.
 	commits   []crossshard.Commit
 	forgotten int64
 }
@@ -57,7 +57,7 @@ func (s *shardTxns) proto() *kvdpb.SurvivorState {
 		Revision: s.revision, Records: slices.Collect(maps.Values(s.Records)), Commits: encodeCommits(s.commits), ForgottenRevision: s.forgotten,
 	}
 	for _, p := range s.Prepared {
-		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: partlist.Spans(p)}
+		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: partlist.PartSpans(p)}
 		if p.Staged != nil {
 			brief.Staged = &kvdpb.StagedWrites{FirstRevision: p.Staged.FirstRevision, LastRevision: p.Staged.LastRevision}
 		}
@@ -144,7 +144,7 @@ func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *survivingTxns 
 		}
 		for id, p := range s.Prepared {
 			unstaged := func(part *kvdpb.KeySpan) bool { return x.shardOf(part.GetStart()).Prepared[id] == nil }
-			if p.Staged != nil && !slices.ContainsFunc(partlist.Spans(p), unstaged) {
+			if p.Staged != nil && !slices.ContainsFunc(partlist.PartSpans(p), unstaged) {
 				x.commits[id] = crossshard.CommitOf(p, p.Staged.LastRevision)
 			}
 		}

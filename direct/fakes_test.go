@@ -149,11 +149,11 @@ func (m *member) take(ctx context.Context, keys ...string) error {
 		}
 	}
 	switch {
-	case stock || !servedby.Asked(ctx):
+	case stock || !servedby.Requested(ctx):
 	case garbage != nil:
 		return grpc.SetTrailer(ctx, metadata.Pairs("kvd-served-by-bin", string(garbage)))
 	default:
-		servedby.Answer(ctx, told)
+		servedby.Respond(ctx, told)
 	}
 	return nil
 }

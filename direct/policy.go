@@ -209,13 +209,13 @@ func (q *request) queryRoute(res balancer.PickResult) balancer.PickResult {
 	default:
 		return res
 	}
-	res.Metadata = metadata.Join(res.Metadata, servedby.Question())
+	res.Metadata = metadata.Join(res.Metadata, servedby.Request())
 	done := res.Done
 	res.Done = func(d balancer.DoneInfo) {
 		if done != nil {
 			done(d)
 		}
-		switch m := servedby.Answered(d.Trailer); {
+		switch m := servedby.FromTrailer(d.Trailer); {
 		case m != nil:
 			c.member.Store(m.GatewayMemberId)
 			q.routes.learn(m, q.began)

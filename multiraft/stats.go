@@ -23,7 +23,7 @@ type Stats struct {
 	// Applied counts the applied entries. Applies has the durations of the batches, and SlowApplies
 	// counts those above SlowApply.
 	Applied, SlowApplies uint64
-	Applies              histogram.Snapshot
+	Applies              histogram.HistogramSnapshot
 	// Unapplied counts the committed entries that are being applied or wait behind those.
 	Unapplied uint64
 	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed the calls that failed.
@@ -152,11 +152,11 @@ func (c *counters) appliedBatch(entries int, took time.Duration) {
 
 // LogLatency returns the durations of all writes to the raft log so far, including their syncs. It
 // is cheap enough to poll.
-func (h *Host) LogLatency() histogram.Snapshot {
+func (h *Host) LogLatency() histogram.HistogramSnapshot {
 	if logs := h.logs.Load(); logs != nil {
 		return logs.WriteLatency()
 	}
-	return histogram.Snapshot{}
+	return histogram.HistogramSnapshot{}
 }
 
 // ProbeLog syncs an empty write to the Raft log, so that LogLatency gets a sample even if no group

@@ -216,7 +216,7 @@ func (s *Store) beginFlush() {
 		defer s.engine.keeper.wg.Done()
 		select {
 		case <-done:
-			atomicmax.Raise(&g.flushed, writes)
+			atomicmax.RaiseAtomic(&g.flushed, writes)
 		case <-s.failing:
 		case <-s.closing:
 		}

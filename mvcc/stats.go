@@ -23,7 +23,7 @@ type EngineStats struct {
 	// Commits and Collections are the durations of Batch.Commit and of garbage collection steps.
 	// CollectedRows counts the rows that those steps deleted. CollectedAt is when the last step
 	// ended, or zero.
-	Commits, Collections histogram.Snapshot
+	Commits, Collections histogram.HistogramSnapshot
 	CollectedRows        uint64
 	CollectedAt          time.Time
 	// Puts and Deletes count the written changes. PutBytes is the total size of the puts' keys and

@@ -326,7 +326,7 @@ func (s *Store) startFlush(g *generation) (wait func(context.Context) error, err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		atomicmax.Raise(&g.flushed, writes)
+		atomicmax.RaiseAtomic(&g.flushed, writes)
 		return nil
 	}, nil
 }

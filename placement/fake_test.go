@@ -91,7 +91,7 @@ func (s *memStorage) crash() {
 // testInit returns the bootstrap entry of a cluster whose members have the IDs 1 to members.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
-	return clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...)
+	return clustertest.InitCluster(t, clusterstate.FirstShards, members, splitKeys...)
 }
 
 // fakeLog is an in-memory raft log that all replicas of one group share. The test controls which

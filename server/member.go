@@ -31,10 +31,10 @@ import (
 type Member struct {
 	host    *host.Host
 	cluster *cluster.Cluster
-	server  *serving.Server
+	server  *serving.Service
 	tenants *tenantnode.Tenants
 	// pods is nil unless a Kubernetes StatefulSet runs this member.
-	pods     *pods.Keeper
+	pods     *pods.PodKeeper
 	recovery *recovery.Node
 	process  *process
 }
@@ -100,12 +100,12 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 	}
 	m.tenants, hosted.Recovery = hosted.Tenants, m.recovery.Feature()
 	m.recovery.Attach(m.cluster)
-	if m.server, err = serving.Open(m.cluster, hosted); err != nil {
+	if m.server, err = serving.OpenService(m.cluster, hosted); err != nil {
 		return err
 	}
-	watcher := monitor.New(m.cluster)
-	tenantMembers := &seat.Factory{
-		HostCluster: m.cluster, Tunnels: tunnel.NewSet(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
+	watcher := monitor.NewMonitor(m.cluster)
+	tenantMembers := &seat.TenantFactory{
+		HostCluster: m.cluster, Tunnels: tunnel.NewTunnels(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
 		Memory: memlimit.NewPools(0),
 	}
 	m.tenants.Register(m.host.Mesh.Registrar(), tenantnode.Runtime{Open: tenantMembers.Open, CheckSpace: spaceCheck(m.server.Space)})

@@ -16,12 +16,12 @@ func (m *Member) openPods() error {
 	if m.host.Config.KubernetesStatefulSet == "" {
 		return nil
 	}
-	set, err := pods.Open(m.host.Config.KubernetesStatefulSet, os.Getenv)
+	set, err := pods.OpenStatefulSet(m.host.Config.KubernetesStatefulSet, os.Getenv)
 	if err != nil {
 		return fmt.Errorf("--kubernetes-stateful-set=%s: %w", m.host.Config.KubernetesStatefulSet, err)
 	}
-	m.pods = pods.New(pods.Config{
-		Set: set, Linger: pods.Linger, Pod: m.host.Config.Name, Joins: m.host.Config.JoinsByItself(),
+	m.pods = pods.NewPodKeeper(pods.PodConfig{
+		Set: set, Linger: pods.PodLinger, Pod: m.host.Config.Name, Joins: m.host.Config.JoinsByItself(),
 		Members: func() []*kvdpb.Member { return m.cluster.Placement.View().Members }, Absences: m.cluster.Placement.Absences,
 		Owner: m.cluster.Placement.Serving, Leave: m.leave, Needed: m.server.Safety.Awaited,
 		Remove: m.remove, Logger: m.host.Log.Named("pods"),
@@ -72,7 +72,7 @@ func zoneOfNode(cfg *config.Config) func(context.Context) (string, error) {
 		return nil
 	}
 	return func(ctx context.Context) (string, error) {
-		set, err := pods.Open(cfg.KubernetesStatefulSet, os.Getenv)
+		set, err := pods.OpenStatefulSet(cfg.KubernetesStatefulSet, os.Getenv)
 		if err != nil {
 			return "", err
 		}

@@ -55,7 +55,7 @@ type sender interface {
 }
 
 // acquireLatches requests w.latches; see [latchwait.Wait.Acquire].
-func (w *holder) acquireLatches(waiter latchwait.Waiter) latch.Status {
+func (w *holder) acquireLatches(waiter latchwait.TimedWaiter) latch.Status {
 	return w.wait.Acquire(w.req.Ctx, w.t.latches, &w.guard, w.latches, waiter)
 }
 

@@ -92,7 +92,7 @@ func (r *Replica) SampleRequests(on bool) (boundaries []*kvdpb.LoadBoundary, obs
 		return nil, ""
 	}
 	if s == nil {
-		s = new(keysample.Sample)
+		s = new(keysample.KeySample)
 		r.traffic.sample.Store(s)
 	}
 	s.Adapt(r.traffic.reads.Load() + r.traffic.writes.Load())
@@ -165,8 +165,8 @@ type traffic struct {
 	batchedReads atomic.Int64
 	// writeSample has the keys of some writes. sample includes reads, and exists only while the
 	// balancer looks for split keys.
-	writeSample keysample.Sample
-	sample      atomic.Pointer[keysample.Sample]
+	writeSample keysample.KeySample
+	sample      atomic.Pointer[keysample.KeySample]
 
 	mu struct {
 		sync.Mutex

@@ -24,14 +24,14 @@ type latchedReader struct {
 	// bulkBytes is the size of the bulk deletes that the request has planned.
 	bulkBytes int64
 	// staged is the result of unapplied, or nil before its first call.
-	staged *overlay.Writes
+	staged *overlay.OverlayWrites
 }
 
-var noWrites overlay.Writes
+var noWrites overlay.OverlayWrites
 
 // unapplied returns the committed writes that the store may lack. They must be loaded before the
 // store or the key cache is read, because they may be applied at any time.
-func (r *latchedReader) unapplied() *overlay.Writes {
+func (r *latchedReader) unapplied() *overlay.OverlayWrites {
 	if r.staged == nil {
 		r.staged = &noWrites
 		if w := r.t.parts.Unapplied(); w != nil {
@@ -46,7 +46,7 @@ func (r *latchedReader) at(rev int64) eval.Reader {
 	if rev != 0 || r.unapplied() == &noWrites {
 		return r.snapshot()
 	}
-	return overlay.Reader{Writes: r.staged, Base: r.snapshot()}
+	return overlay.OverlayReader{Writes: r.staged, Base: r.snapshot()}
 }
 
 func (r *latchedReader) snapshot() *mvcc.Snapshot {

@@ -39,7 +39,7 @@ type Replica struct {
 	counters counters
 	surveyed atomic.Pointer[survey]
 	traffic  traffic
-	slow     *slowest.List[SlowWrite]
+	slow     *slowest.SlowestList[SlowWrite]
 	// slack limits how much a merge may extend the TTLs of client leases.
 	slack  slackBudget
 	passes passCounter

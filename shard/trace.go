@@ -94,8 +94,8 @@ type SlowWrite struct {
 	Latched, Queued, Committed time.Duration
 }
 
-func newSlowWrites() *slowest.List[SlowWrite] {
-	return slowest.New[SlowWrite](slowWrites, slowSpan)
+func newSlowWrites() *slowest.SlowestList[SlowWrite] {
+	return slowest.NewSlowestList[SlowWrite](slowWrites, slowSpan)
 }
 
 // noteSlow records a write if it is among the slowest recent ones.
@@ -104,10 +104,12 @@ func (t *tenure) noteSlow(revision int64, began, queued, proposed, now time.Time
 	if !t.slowWrites().Wants(took, now) {
 		return
 	}
-	t.slowWrites().Add(slowest.Entry[SlowWrite]{At: now, Took: took, What: SlowWrite{
+	t.slowWrites().Add(slowest.SlowestEntry[SlowWrite]{At: now, Took: took, What: SlowWrite{
 		Shard: t.cfg.Shard, Revision: revision, Latched: queued.Sub(began), Queued: proposed.Sub(queued), Committed: now.Sub(proposed),
 	}})
 }
 
 // Slowest returns the slowest recent writes that this replica served as the owner.
-func (r *Replica) Slowest(now time.Time) []slowest.Entry[SlowWrite] { return r.slow.Entries(now) }
+func (r *Replica) Slowest(now time.Time) []slowest.SlowestEntry[SlowWrite] {
+	return r.slow.Entries(now)
+}

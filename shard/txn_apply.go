@@ -196,7 +196,7 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 		}
 		group := string(p.Txn)
 		m.r.offered.Store(&group)
-		m.r.cfg.Sink.Staged(m.r.cfg.Shard, group, partlist.Len(p), func() ([]Event, error) {
+		m.r.cfg.Sink.Staged(m.r.cfg.Shard, group, partlist.CountParts(p), func() ([]Event, error) {
 			txns, err := txn.DecodeStaged(p.Staged)
 			return eventsOf(countEffects(txns), txns), err
 		})

@@ -58,7 +58,7 @@ func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
 // pack replaces the participants of s with a packed list.
 func pack(s *kvdpb.PartStage) {
 	for _, p := range s.Participants {
-		s.PackedParticipants = partlist.Append(s.PackedParticipants, partlist.Participant{Key: p.Start})
+		s.PackedParticipants = partlist.AppendPart(s.PackedParticipants, partlist.Participant{Key: p.Start})
 	}
 	s.Participants = nil
 }

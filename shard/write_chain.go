@@ -399,11 +399,11 @@ func (q *chainQueue) run(t *tenure) {
 
 // chainReader reads keys as they will be after the earlier writes of a [writeChain].
 type chainReader struct {
-	overlay.Reader
+	overlay.OverlayReader
 	eval.Attacher
 	stored latchedReader
 	// written has the changes of the chain's first seen writes.
-	written overlay.Writes
+	written overlay.OverlayWrites
 	seen    int
 	// bytes is the size of the keys and values that have been read.
 	bytes int
@@ -437,14 +437,14 @@ func (r *chainReader) advance(chain []*pipeline.Write) {
 }
 
 func (r *chainReader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
-	kv, err := r.Reader.Get(key, 0)
+	kv, err := r.OverlayReader.Get(key, 0)
 	r.bytes += len(key) + len(kv.GetValue())
 	return kv, err
 }
 
 func (r *chainReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
 	r.scanned = r.scanned || !span.IsKey()
-	err := r.Reader.Range(ctx, span, o, func(kv *mvccpb.KeyValue) bool {
+	err := r.OverlayReader.Range(ctx, span, o, func(kv *mvccpb.KeyValue) bool {
 		size := len(kv.Key) + len(kv.Value) + scannedKeyOverhead
 		r.bytes += size
 		r.scanLeft -= size

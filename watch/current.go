@@ -28,7 +28,7 @@ type reading struct {
 // compacted values, even though replicas and buffered events may still hold them.
 func (h *Hub) recordGrant(g ownership.Grant) reading {
 	h.saw(g.First)
-	atomicmax.Raise(&h.compacted, g.Reading.CompactRevision)
+	atomicmax.RaiseAtomic(&h.compacted, g.Reading.CompactRevision)
 	return reading{revision: g.First, compacted: g.Reading.CompactRevision, confirmed: true, auth: g.Reading.AuthVersion}
 }
 

@@ -29,8 +29,8 @@ const (
 	minRate = 0.05
 )
 
-// Sampler counts requests by prefix, client and user. The zero value samples all requests.
-type Sampler struct {
+// BusySampler counts requests by prefix, client and user. The zero value samples all requests.
+type BusySampler struct {
 	// Seen, if set, is called with the first key of each sampled request, the number of requests
 	// that the sample represents, and the client's host and user name, which are empty if unknown.
 	// It must be set before the first request, and must not keep the key.
@@ -46,7 +46,7 @@ type Sampler struct {
 
 	mu struct {
 		sync.Mutex
-		prefixes, clients, users tally
+		prefixes, clients, users ratesByName
 		// notes counts the samples since the rates were last computed. The field last is the time
 		// of that computation.
 		notes int
@@ -61,10 +61,10 @@ type rates struct{ now, before [2]float64 }
 
 func (r *rates) weight() float64 { return r.now[0] + r.now[1] + r.before[0] + r.before[1] }
 
-type tally map[string]*rates
+type ratesByName map[string]*rates
 
 // Note is called for every KV request. It counts the request if the request is picked as a sample.
-func (s *Sampler) Note(ctx context.Context, req any) {
+func (s *BusySampler) Note(ctx context.Context, req any) {
 	mask := s.mask.Load()
 	if mask != 0 && rand.Uint32()&mask != 0 {
 		return
@@ -125,7 +125,7 @@ func client(ctx context.Context) string {
 // Remote is the address that a request comes from; see package remote.
 func Remote(ctx context.Context) string { return remote.RemoteAddress(ctx) }
 
-func (s *Sampler) note(prefix []byte, client, user string, write bool, weight float64) {
+func (s *BusySampler) note(prefix []byte, client, user string, write bool, weight float64) {
 	column := 0
 	if write {
 		column = 1
@@ -133,7 +133,7 @@ func (s *Sampler) note(prefix []byte, client, user string, write bool, weight fl
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.prefixes == nil {
-		s.mu.prefixes, s.mu.clients, s.mu.users = tally{}, tally{}, tally{}
+		s.mu.prefixes, s.mu.clients, s.mu.users = ratesByName{}, ratesByName{}, ratesByName{}
 	}
 	s.mu.prefixes.add(string(prefix), column, weight)
 	if client != "" {
@@ -148,7 +148,7 @@ func (s *Sampler) note(prefix []byte, client, user string, write bool, weight fl
 	}
 }
 
-func (t tally) add(name string, column int, weight float64) {
+func (t ratesByName) add(name string, column int, weight float64) {
 	r := t[name]
 	if r == nil {
 		if len(t) >= maxEntries {
@@ -160,7 +160,7 @@ func (t tally) add(name string, column int, weight float64) {
 	r.now[column] += weight
 }
 
-func (t tally) dropLeast() {
+func (t ratesByName) dropLeast() {
 	least, weight := "", -1.0
 	for name, r := range t {
 		if w := r.weight(); weight < 0 || w < weight {
@@ -171,7 +171,7 @@ func (t tally) dropLeast() {
 }
 
 // Run recomputes the request rates periodically until ctx is canceled.
-func (s *Sampler) Run(ctx context.Context) {
+func (s *BusySampler) Run(ctx context.Context) {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
 	s.tick(time.Now())
@@ -185,7 +185,7 @@ func (s *Sampler) Run(ctx context.Context) {
 	}
 }
 
-func (s *Sampler) tick(now time.Time) {
+func (s *BusySampler) tick(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	past := now.Sub(s.mu.last).Seconds()
@@ -198,7 +198,7 @@ func (s *Sampler) tick(now time.Time) {
 		s.mask.Store(mask >> 1)
 	}
 	s.mu.notes = 0
-	for _, t := range []tally{s.mu.prefixes, s.mu.clients, s.mu.users} {
+	for _, t := range []ratesByName{s.mu.prefixes, s.mu.clients, s.mu.users} {
 		for name, r := range t {
 			for i := range r.now {
 				// Averaging with the old rate smooths the noise of a small sample.
@@ -213,7 +213,7 @@ func (s *Sampler) tick(now time.Time) {
 }
 
 // Busiest returns the n key prefixes and the n clients with the highest recent request rates.
-func (s *Sampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kvdpb.ClientTraffic) {
+func (s *BusySampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kvdpb.ClientTraffic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range s.mu.prefixes.first(n) {
@@ -226,7 +226,7 @@ func (s *Sampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kv
 }
 
 // Users returns the n users with the highest recent request rates.
-func (s *Sampler) Users(n int) (users []*kvdpb.UserTraffic) {
+func (s *BusySampler) Users(n int) (users []*kvdpb.UserTraffic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range s.mu.users.first(n) {
@@ -240,7 +240,7 @@ func (r *rates) traffic() *kvdpb.Traffic {
 }
 
 // first returns the n names with the highest rates.
-func (t tally) first(n int) []string {
+func (t ratesByName) first(n int) []string {
 	names := make([]string, 0, len(t))
 	for name, r := range t {
 		if r.before[0]+r.before[1] > 0 {

@@ -40,7 +40,7 @@ func from(address string) context.Context {
 func put(key string) *pb.PutRequest { return &pb.PutRequest{Key: []byte(key)} }
 
 func TestSamplerCountsEveryRequestUnderLowLoad(t *testing.T) {
-	var s Sampler
+	var s BusySampler
 	begin := time.Now()
 	s.tick(begin)
 	for i := range 40 {
@@ -73,7 +73,7 @@ func TestSamplerCountsEveryRequestUnderLowLoad(t *testing.T) {
 }
 
 func TestSamplerEstimatesRatesFromSampleUnderHighLoad(t *testing.T) {
-	var s Sampler
+	var s BusySampler
 	begin := time.Now()
 	s.tick(begin)
 	const requests = 400_000
@@ -99,7 +99,7 @@ func TestSamplerEstimatesRatesFromSampleUnderHighLoad(t *testing.T) {
 }
 
 func BenchmarkNote(b *testing.B) {
-	var s Sampler
+	var s BusySampler
 	ctx, req := from("10.0.0.1:1000"), put("/registry/pods/default/a")
 	for b.Loop() {
 		s.Note(ctx, req)
@@ -111,9 +111,9 @@ func BenchmarkNote(b *testing.B) {
 func BenchmarkCounters(b *testing.B) {
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
-	recorder := heat.New(time.Now())
+	recorder := heat.NewHeatMap(time.Now())
 	go recorder.Run(ctx)
-	s := Sampler{Seen: func(key []byte, write bool, weight float64, client, user string) {
+	s := BusySampler{Seen: func(key []byte, write bool, weight float64, client, user string) {
 		recorder.Add(key, write, weight, heat.Client{Address: client, User: user})
 	}}
 	caller, now, n := from("10.0.0.1:1000"), time.Now(), 0

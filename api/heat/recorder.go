@@ -31,8 +31,8 @@ type tier struct {
 
 var tiers = []tier{{time.Minute, 180}, {5 * time.Minute, 288}, {time.Hour, 14 * 24}}
 
-// Recorder keeps the history of requests by key range.
-type Recorder struct {
+// HeatMap keeps the history of requests by key range.
+type HeatMap struct {
 	// journal persists the history, and is nil if nothing is kept on disk. Only Run's goroutine
 	// uses it.
 	journal *journal
@@ -68,16 +68,16 @@ type column struct {
 	pace *kvdpb.PaceStep
 }
 
-// New returns a recorder whose history starts at the given time.
-func New(now time.Time) *Recorder {
-	r := &Recorder{}
+// NewHeatMap returns a recorder whose history starts at the given time.
+func NewHeatMap(now time.Time) *HeatMap {
+	r := &HeatMap{}
 	r.mu.began, r.mu.since, r.mu.past = now, now, make([][]column, len(tiers))
 	return r
 }
 
 // Add records a sampled request of a client. weight is the number of requests that the sample
 // represents.
-func (r *Recorder) Add(key []byte, write bool, weight float64, client Client) {
+func (r *HeatMap) Add(key []byte, write bool, weight float64, client Client) {
 	name := string(key[:min(len(key), maxKey)])
 	one := spot{first: name, last: name}
 	if write {
@@ -98,7 +98,7 @@ func (r *Recorder) Add(key []byte, write bool, weight float64, client Client) {
 }
 
 // Run merges the buffered samples until ctx is canceled.
-func (r *Recorder) Run(ctx context.Context) {
+func (r *HeatMap) Run(ctx context.Context) {
 	if r.journal != nil {
 		r.load()
 	}
@@ -128,7 +128,7 @@ func roundDown(now time.Time, step time.Duration) time.Time {
 // flush merges the buffered samples into the current time interval. It then completes that interval
 // if its time is up. The parameter last is true when the recorder is stopping, and also completes
 // the interval. Only Run's goroutine may call flush, because flush modifies the intervals.
-func (r *Recorder) flush(now time.Time, last bool) {
+func (r *HeatMap) flush(now time.Time, last bool) {
 	r.mu.Lock()
 	r.mu.moving, r.mu.fresh = r.mu.fresh, nil
 	present, since, past, before := slices.Concat(r.mu.present, r.mu.moving), r.mu.since, r.mu.past, r.mu.before
@@ -242,7 +242,7 @@ func (c *column) part(from, to time.Time) float64 {
 
 // Report returns the requests for the keys from req.Start to req.End, in time intervals of equal
 // length. An empty End means no upper bound. The per-client request counts are lower bounds.
-func (r *Recorder) Report(req *kvdpb.HeatReportRequest, now time.Time) *kvdpb.HeatReport {
+func (r *HeatMap) Report(req *kvdpb.HeatReportRequest, now time.Time) *kvdpb.HeatReport {
 	r.mu.Lock()
 	began, past, present := r.mu.began, r.mu.past, column{from: r.mu.since, to: now, spots: slices.Concat(r.mu.present, r.mu.moving, r.mu.fresh)}
 	r.mu.Unlock()

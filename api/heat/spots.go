@@ -48,11 +48,11 @@ func byKey(a, b spot) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Com
 // splitHot picks at most limit single hot keys, and returns them separately from the remaining key
 // ranges. It modifies its argument.
 func splitHot(spots []spot, limit int) (hot, rest []spot) {
-	counts := make([]hotkeys.Count, len(spots))
+	counts := make([]hotkeys.HotKeyCount, len(spots))
 	for i, s := range spots {
-		counts[i] = hotkeys.Count{Reads: s.reads, Writes: s.writes, Range: s.first != s.last}
+		counts[i] = hotkeys.HotKeyCount{Reads: s.reads, Writes: s.writes, Range: s.first != s.last}
 	}
-	picked := hotkeys.Pick(counts, limit)
+	picked := hotkeys.PickHotKeys(counts, limit)
 	rest = spots[:0]
 	for i, s := range spots {
 		if slices.Contains(picked, i) {

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Services is a registry of services. They must be registered before the first call.
-type Services struct {
+// LocalServices is a registry of services. They must be registered before the first call.
+type LocalServices struct {
 	codec   encoding.CodecV2
 	unary   grpc.UnaryServerInterceptor
 	stream  grpc.StreamServerInterceptor
@@ -32,9 +32,9 @@ type streamMethod struct {
 	desc   grpc.StreamDesc
 }
 
-// New returns a registry without services. The first interceptor is the outermost.
-func New(codec encoding.CodecV2, unary []grpc.UnaryServerInterceptor, stream []grpc.StreamServerInterceptor) *Services {
-	return &Services{
+// NewLocalServices returns a registry without services. The first interceptor is the outermost.
+func NewLocalServices(codec encoding.CodecV2, unary []grpc.UnaryServerInterceptor, stream []grpc.StreamServerInterceptor) *LocalServices {
+	return &LocalServices{
 		codec: codec, unary: chainUnary(unary), stream: chainStream(stream),
 		methods: map[string]method{}, streams: map[string]streamMethod{},
 	}
@@ -61,7 +61,7 @@ func chainStream(all []grpc.StreamServerInterceptor) grpc.StreamServerIntercepto
 }
 
 // RegisterService implements grpc.ServiceRegistrar.
-func (s *Services) RegisterService(desc *grpc.ServiceDesc, server any) {
+func (s *LocalServices) RegisterService(desc *grpc.ServiceDesc, server any) {
 	for _, m := range desc.Methods {
 		s.methods["/"+desc.ServiceName+"/"+m.MethodName] = method{server: server, handle: m.Handler}
 	}
@@ -72,23 +72,23 @@ func (s *Services) RegisterService(desc *grpc.ServiceDesc, server any) {
 
 // As returns a connection whose calls have the identity of the caller in ctx. It does not need to
 // be closed.
-func (s *Services) As(ctx context.Context) *Conn {
-	c := &Conn{services: s}
+func (s *LocalServices) As(ctx context.Context) *LocalConn {
+	c := &LocalConn{services: s}
 	c.metadata, _ = metadata.FromIncomingContext(ctx)
 	c.peer, _ = peer.FromContext(ctx)
 	return c
 }
 
-// Conn implements grpc.ClientConnInterface.
-type Conn struct {
-	services *Services
+// LocalConn implements grpc.ClientConnInterface.
+type LocalConn struct {
+	services *LocalServices
 	metadata metadata.MD
 	// peer is nil if the caller's context had no gRPC peer, as in tests.
 	peer *peer.Peer
 }
 
 // as returns ctx with the metadata and peer of the client that this connection acts for.
-func (c *Conn) as(ctx context.Context) context.Context {
+func (c *LocalConn) as(ctx context.Context) context.Context {
 	ctx = metadata.NewIncomingContext(ctx, c.metadata)
 	p := c.peer
 	if p == nil {
@@ -98,7 +98,7 @@ func (c *Conn) as(ctx context.Context) context.Context {
 }
 
 // Invoke implements grpc.ClientConnInterface. It ignores call options.
-func (c *Conn) Invoke(ctx context.Context, name string, args, reply any, _ ...grpc.CallOption) error {
+func (c *LocalConn) Invoke(ctx context.Context, name string, args, reply any, _ ...grpc.CallOption) error {
 	s := c.services
 	m, ok := s.methods[name]
 	if !ok {
@@ -134,7 +134,7 @@ func asStatus(err error) error {
 }
 
 // NewStream implements grpc.ClientConnInterface.
-func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, name string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *LocalConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, name string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	s := c.services
 	m, ok := s.streams[name]
 	if !ok {

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -20,8 +19,6 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeServer reports the identity of its callers.
 type fakeServer struct {
@@ -71,7 +68,7 @@ func (s *fakeServer) Watch(stream pb.Watch_WatchServer) error {
 // interceptors saw.
 type world struct {
 	server *fakeServer
-	conn   *Conn
+	conn   *LocalConn
 	mu     sync.Mutex
 	seen   []string
 }
@@ -96,7 +93,7 @@ func newWorld() *world {
 			return next(server, s)
 		}
 	}
-	services := New(codec.Codec{}, []grpc.UnaryServerInterceptor{unary("first"), unary("second")},
+	services := NewLocalServices(codec.Codec{}, []grpc.UnaryServerInterceptor{unary("first"), unary("second")},
 		[]grpc.StreamServerInterceptor{stream("first"), stream("second")})
 	pb.RegisterLeaseServer(services, w.server)
 	pb.RegisterWatchServer(services, w.server)

@@ -27,7 +27,7 @@ const (
 // times are relative to when the file was written.
 type slowFile struct {
 	path string
-	list *slowest.List[*kvdpb.SlowRequest]
+	list *slowest.SlowestList[*kvdpb.SlowRequest]
 	// onError is called when a read or write fails, but only once for a series of consecutive
 	// failures.
 	onError func(error)
@@ -86,7 +86,7 @@ func (f *slowFile) read(now time.Time) error {
 		if age := now.Sub(at); age < 0 || age > slowSpan {
 			continue
 		}
-		f.list.Add(slowest.Entry[*kvdpb.SlowRequest]{At: at, Took: seconds(r.Seconds), What: r})
+		f.list.Add(slowest.SlowestEntry[*kvdpb.SlowRequest]{At: at, Took: seconds(r.Seconds), What: r})
 	}
 	return nil
 }

@@ -15,13 +15,13 @@ import (
 func TestSlowRequestListSurvivesRestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "requests")
 	open := func() *slowFile {
-		return &slowFile{path: path, list: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan), onError: func(err error) { require.NoError(t, err) }}
+		return &slowFile{path: path, list: slowest.NewSlowestList[*kvdpb.SlowRequest](slowKept, slowSpan), onError: func(err error) { require.NoError(t, err) }}
 	}
 	now := time.Now()
 	before := open()
 	require.NoError(t, before.read(now), "there is no file yet")
 	for i, took := range []time.Duration{2 * time.Second, 3 * time.Second} {
-		before.list.Add(slowest.Entry[*kvdpb.SlowRequest]{At: now.Add(time.Duration(i-10) * time.Second), Took: took,
+		before.list.Add(slowest.SlowestEntry[*kvdpb.SlowRequest]{At: now.Add(time.Duration(i-10) * time.Second), Took: took,
 			What: &kvdpb.SlowRequest{Method: "Put", Key: []byte{byte(i)}, Seconds: took.Seconds()}})
 	}
 	require.NoError(t, before.write(now))

@@ -24,7 +24,7 @@ const (
 	slowSpan = 5 * time.Minute
 )
 
-// Config configures a Recorder.
+// Config configures a HeatMap.
 type Config struct {
 	Member uint64
 	// HeatFile and SlowFile are the paths of the files that save hot keys and slow requests across
@@ -37,17 +37,17 @@ type Config struct {
 type Recorder struct {
 	// Busy samples requests to find the busiest prefixes, clients and users. Slow keeps the slowest
 	// recent requests.
-	Busy busy.Sampler
-	Slow *slowest.List[*kvdpb.SlowRequest]
+	Busy busy.BusySampler
+	Slow *slowest.SlowestList[*kvdpb.SlowRequest]
 
 	cfg       Config
-	heat      *heat.Recorder
+	heat      *heat.HeatMap
 	durations atomic.Pointer[[][2]*histogram.Histogram]
 }
 
 // New returns a recorder. The caller must call Run.
 func New(cfg Config) *Recorder {
-	r := &Recorder{cfg: cfg, heat: heat.New(time.Now()), Slow: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan)}
+	r := &Recorder{cfg: cfg, heat: heat.NewHeatMap(time.Now()), Slow: slowest.NewSlowestList[*kvdpb.SlowRequest](slowKept, slowSpan)}
 	if cfg.HeatFile != "" {
 		r.heat.Keep(cfg.HeatFile, func(err error) {
 			cfg.Logger.Warn("cannot persist heat map data; it will be lost when this member stops", zap.Error(err))

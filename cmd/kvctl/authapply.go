@@ -83,12 +83,12 @@ prefix on purpose, add "literal: true" to the user.`,
 
 // readUsers reads a YAML file that lists users, and also reads each user's password file. The paths
 // of the password files are relative to the YAML file.
-func readUsers(path string) (users []grants.User, passwords map[string]string, err error) {
+func readUsers(path string) (users []grants.GrantedUser, passwords map[string]string, err error) {
 	if path == "" {
 		return nil, nil, errors.New("no file was specified: use -f FILE")
 	}
 	var file struct {
-		Users []grants.User `yaml:"users"`
+		Users []grants.GrantedUser `yaml:"users"`
 	}
 	text, err := yamlfile.ReadYAML(path, &file)
 	if err != nil {

@@ -260,7 +260,7 @@ func newCertRemoveMemberCommand() *cobra.Command {
 }
 
 func newCertAddUserCommand(global *command.GlobalFlags) *cobra.Command {
-	var user grants.User
+	var user grants.GrantedUser
 	var jsonClient bool
 	cmd := &cobra.Command{
 		Use:   "add-user <directory> <name>",
@@ -322,7 +322,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 // grantAsRoot creates the user and grants it access to its key prefixes. It connects to the cluster
 // that the certificate directory d describes, with the root user's certificate. It ignores the
 // connection flags and the kvctl context.
-func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.User) error {
+func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.GrantedUser) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)
 	client, err := cli.ConnectQuietly(cmd, root)

@@ -59,24 +59,24 @@ func newRoot() *cobra.Command {
 	describeGroups(root)
 	cli.Guard(root, global)
 	root.AddCommand(
-		adoptcli.NewCommand(),
+		adoptcli.NewAdoptCommand(),
 		backupcli.NewCommand(global),
 		healthcli.NewStatusCommand(global),
 		healthcli.NewTopCommand(global),
 		historycli.NewHistoryCommand(global),
 		historycli.NewUndoCommand(global),
 		migratecli.NewCommand(global),
-		ratelimitscli.NewCommand(global),
-		recoverycli.NewCommand(global),
+		ratelimitscli.NewLimitCommand(global),
+		recoverycli.NewRecoverCommand(global),
 		shardscli.NewClusterCommand(global),
 		shardscli.NewShardCommand(global),
 		tenantcli.NewCommand(global),
-		webconsolecli.NewCommand(global),
+		webconsolecli.NewConsoleCommand(global),
 		newCertCommand(global),
 		cli.NewContextCommand(),
-		eventscli.NewCommand(global),
+		eventscli.NewEventsCommand(global),
 	)
-	root.AddCommand(diagnosticscli.NewCommands(global)...)
+	root.AddCommand(diagnosticscli.NewDiagnosticCommands(global)...)
 	diagnosticscli.AddLeaseStatus(root, global)
 	addAuthApply(root, global)
 	escapeNameLists(root, global)

@@ -129,7 +129,7 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 	if err != nil {
 		return err
 	}
-	atomicmax.Raise(&w.saved, version)
+	atomicmax.RaiseAtomic(&w.saved, version)
 	position := uint64(b.SeqNum())
 	if position == 0 {
 		// The batch has no sequence number, because Pebble clears it for a batch that is larger
@@ -150,7 +150,7 @@ func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 		return
 	}
 	for _, write := range writes {
-		atomicmax.Raise(&w.saved, write.lineage)
+		atomicmax.RaiseAtomic(&w.saved, write.lineage)
 	}
 	w.table.Synced(position)
 }
@@ -164,7 +164,7 @@ func (w *lineageWriter) flush(b *pebble.Batch) error {
 	if err != nil {
 		return fmt.Errorf("logstore: writing: %w", err)
 	}
-	atomicmax.Raise(&w.saved, version)
+	atomicmax.RaiseAtomic(&w.saved, version)
 	return nil
 }
 
@@ -202,7 +202,7 @@ func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error
 // busy store, the next write of entries carries the table, so no extra write is needed.
 func (w *lineageWriter) entryCommitted() {
 	if w != nil {
-		atomicmax.Raise(&w.needed, w.table.Version())
+		atomicmax.RaiseAtomic(&w.needed, w.table.Version())
 		notify.Wake(w.wake)
 	}
 }

@@ -210,5 +210,5 @@ type Status struct {
 	// and failed dials. None of them includes gRPC traffic.
 	Sent, Received, Failures uint64
 	// RTTs is a histogram of all ping round-trip times.
-	RTTs histogram.Snapshot
+	RTTs histogram.HistogramSnapshot
 }

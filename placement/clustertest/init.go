@@ -9,13 +9,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Cut is a function that builds a cluster's initial shards by dividing the key space at the split
+// CutShards is a function that builds a cluster's initial shards by dividing the key space at the split
 // keys. Callers pass clusterstate.FirstShards, which this package cannot import.
-type Cut func(members []*kvdpb.Member, splitKeys [][]byte) ([]*kvdpb.Descriptor, error)
+type CutShards func(members []*kvdpb.Member, splitKeys [][]byte) ([]*kvdpb.Descriptor, error)
 
-// Init returns the bootstrap entry of a test cluster. The members have the IDs 1, 2, ... and the
+// InitCluster returns the bootstrap entry of a test cluster. The members have the IDs 1, 2, ... and the
 // names m1, m2, ... The first shard has the ID 2, and each split key adds a shard.
-func Init(t testing.TB, cut Cut, members int, splitKeys ...string) *kvdpb.PlacementInit {
+func InitCluster(t testing.TB, cut CutShards, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
 	in := &kvdpb.PlacementInit{ClusterId: 77}
 	for i := range members {

@@ -18,19 +18,19 @@ const (
 	maxBytes = 4 << 10
 )
 
-// Question returns the metadata with which a client asks which member executes its call.
-func Question() metadata.MD { return metadata.MD{question: {"1"}} }
+// Request returns the metadata with which a client asks which member executes its call.
+func Request() metadata.MD { return metadata.MD{question: {"1"}} }
 
-// Asked reports whether the client of an incoming call has asked which member executes it, by
-// sending the metadata from [Question].
-func Asked(ctx context.Context) bool {
+// Requested reports whether the client of an incoming call has asked which member executes it, by
+// sending the metadata from [Request].
+func Requested(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, question)) > 0
 }
 
-// Answer sends m, which says which member executed the call, in the call's gRPC trailer. m also
-// holds the shard's start and end keys. If those are too long for a trailer, Answer sends only the
+// Respond sends m, which says which member executed the call, in the call's gRPC trailer. m also
+// holds the shard's start and end keys. If those are too long for a trailer, Respond sends only the
 // ID of the member that received the call.
-func Answer(ctx context.Context, m *kvdpb.ServedBy) {
+func Respond(ctx context.Context, m *kvdpb.ServedBy) {
 	if len(m.Start)+len(m.End) > maxBytes {
 		m = &kvdpb.ServedBy{GatewayMemberId: m.GatewayMemberId}
 	}
@@ -40,9 +40,9 @@ func Answer(ctx context.Context, m *kvdpb.ServedBy) {
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(answer, string(b)))
 }
 
-// Answered decodes the ServedBy message from a call's gRPC trailer. It returns nil if the trailer
+// FromTrailer decodes the ServedBy message from a call's gRPC trailer. It returns nil if the trailer
 // has none.
-func Answered(trailer metadata.MD) *kvdpb.ServedBy {
+func FromTrailer(trailer metadata.MD) *kvdpb.ServedBy {
 	v := trailer.Get(answer)
 	if len(v) == 0 {
 		return nil

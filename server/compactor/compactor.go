@@ -25,8 +25,8 @@ const (
 	minSample = 10 * time.Millisecond
 )
 
-// Config configures a Compactor.
-type Config struct {
+// CompactorConfig configures a Compactor.
+type CompactorConfig struct {
 	// Period is how long history is kept. 0 means no time limit.
 	Period time.Duration
 	// Revisions is how many revisions are kept. 0 means no limit on their number.
@@ -42,15 +42,15 @@ type Config struct {
 
 // Compactor compacts until it is closed.
 type Compactor struct {
-	cfg    Config
+	cfg    CompactorConfig
 	log    *zap.Logger
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 }
 
-// New returns a compactor that does nothing until Start.
-func New(cfg Config) *Compactor {
+// NewCompactor returns a compactor that does nothing until Start.
+func NewCompactor(cfg CompactorConfig) *Compactor {
 	c := &Compactor{cfg: cfg, log: cfg.Logger}
 	if c.log == nil {
 		c.log = zap.NewNop()

@@ -17,8 +17,8 @@ import (
 // queryTimeout limits a request for this member's shares of the rate limits.
 const queryTimeout = time.Second
 
-// Config configures Limits. All fields are required.
-type Config struct {
+// LimitsConfig configures Limits. All fields are required.
+type LimitsConfig struct {
 	// Member is this member's id.
 	Member uint64
 	View   func() *clusterstate.View
@@ -32,7 +32,7 @@ type Config struct {
 // Limits enforces the cluster's rate limits on one member.
 type Limits struct {
 	kvdpb.UnimplementedLimitsServer
-	cfg     Config
+	cfg     LimitsConfig
 	limiter *limit.Limiter
 
 	mu struct {
@@ -48,9 +48,9 @@ type Limits struct {
 	imposed atomic.Pointer[kvdpb.Limit]
 }
 
-// New returns a Limits. The caller must pass each new cluster state to Changed, call Run, and
+// NewLimits returns a Limits. The caller must pass each new cluster state to Changed, call Run, and
 // register the Limits gRPC service.
-func New(cfg Config) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
+func NewLimits(cfg LimitsConfig) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
 
 // Limiter returns the limiter for this member's client requests.
 func (l *Limits) Limiter() *limit.Limiter { return l.limiter }

@@ -114,7 +114,7 @@ type LeaseStats struct {
 	// Granted, Revoked, Renewed and Expired count the lease operations on this member.
 	Granted, Revoked, Renewed, Expired uint64
 	// TTLs are the times to live that leases were granted with.
-	TTLs histogram.Snapshot
+	TTLs histogram.HistogramSnapshot
 }
 
 // The buckets of the lease TTL histogram are the same as etcd's: from 1 second to 3 months.

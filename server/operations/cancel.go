@@ -20,7 +20,7 @@ import (
 // cancelTimeout limits the request that cancels a member's splits.
 const cancelTimeout = 2 * time.Second
 
-// Cancel implements shards.Operations.
+// Cancel implements shards.ShardOperations.
 func (o *Operations) Cancel(ctx context.Context, id uint64) (what string, err error) {
 	if err := o.placement.Barrier(ctx); err != nil {
 		return "", err

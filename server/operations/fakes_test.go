@@ -63,14 +63,14 @@ func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Oper
 	c := &cluster{t: t, leader: self, lost: map[uint64]bool{}, full: map[uint64]bool{}}
 	c.mu.state, c.mu.changed, c.mu.owners = clusterstate.NewState(), make(chan struct{}), map[uint64]uint64{}
 	c.carryOut = c.own
-	c.do(clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...))
+	c.do(clustertest.InitCluster(t, clusterstate.FirstShards, members, splitKeys...))
 	c.do(&kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 10})
 	c.do(&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 100})
 	c.do(&kvdpb.RaiseLevel{Level: uint32(version.Level10), Members: c.View().Everybody()})
 	for _, d := range c.Map().Live() {
 		c.mu.owners[d.Shard] = d.Replicas[0].Member
 	}
-	o := New(Config{
+	o := NewOperations(OperationsConfig{
 		Member: self, Alive: func(m uint64) bool { return !c.lost[m] }, QueryReplica: c.replicaStatus, Logger: zap.NewNop(),
 		MaxShards: func() uint64 { return 0 },
 		CheckCapacity: func(_ context.Context, members []uint64) error {

@@ -26,7 +26,7 @@ func neighbour(m *clusterstate.Map, d *kvdpb.Descriptor) *kvdpb.Descriptor {
 	return nil
 }
 
-// Merge implements shards.Operations.
+// Merge implements shards.ShardOperations.
 func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (absorbed uint64, err error) {
 	left, right, err := o.mergeable(ctx, id, rightID)
 	if err == nil {

@@ -24,7 +24,7 @@ import (
 // Operations executes an operator's requests to split, merge and move shards and to change
 // settings. Its [Balancer] reports the members' load to the scheduler.
 type Operations struct {
-	cfg       Config
+	cfg       OperationsConfig
 	placement placementNode
 	router    shardRouter
 	balancer  *Balancer
@@ -54,8 +54,8 @@ type shardRouter interface {
 	Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
 }
 
-// Config holds the parts of the member that Operations uses. All are required.
-type Config struct {
+// OperationsConfig holds the parts of the member that Operations uses. All are required.
+type OperationsConfig struct {
 	Member, Incarnation uint64
 
 	Placement *placement.Node
@@ -90,8 +90,8 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// New returns an Operations. The caller must run the balancer, by calling Balancer().Run.
-func New(cfg Config) *Operations {
+// NewOperations returns an Operations. The caller must run the balancer, by calling Balancer().Run.
+func NewOperations(cfg OperationsConfig) *Operations {
 	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router}
 	o.balancer = &Balancer{o: o}
 	return o
@@ -167,7 +167,7 @@ func prefer(id, member uint64) *kvdpb.PlacementCommand {
 	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{PreferOwner: &kvdpb.PreferOwner{Shard: id, Member: member}}}
 }
 
-// Transfer implements shards.Operations.
+// Transfer implements shards.ShardOperations.
 func (o *Operations) Transfer(ctx context.Context, id, member uint64) error {
 	d, err := o.shard(ctx, id)
 	if err != nil {
@@ -228,7 +228,7 @@ func (o *Operations) status(ctx context.Context, id, member uint64) (*kvdpb.Repl
 	return r.Status(), nil
 }
 
-// Move implements shards.Operations.
+// Move implements shards.ShardOperations.
 func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (replica uint64, err error) {
 	d, err := o.shard(ctx, id)
 	if err != nil {
@@ -302,7 +302,7 @@ func (o *Operations) await(ctx context.Context, done func(*kvdpb.Descriptor) (bo
 	}
 }
 
-// Rebuild implements shards.Operations.
+// Rebuild implements shards.ShardOperations.
 func (o *Operations) Rebuild(ctx context.Context, id, member uint64, wait bool) (rebuilt, replica uint64, err error) {
 	d, err := o.shard(ctx, id)
 	if err != nil {

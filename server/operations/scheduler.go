@@ -93,7 +93,7 @@ func (b *Balancer) Pass(ctx context.Context, _ *kvdpb.RebalanceRequest) (*kvdpb.
 	return &kvdpb.RebalanceResponse{Decisions: b.o.placement.ScheduleNow(ctx, b)}, nil
 }
 
-// Rebalance implements shards.Operations.
+// Rebalance implements shards.ShardOperations.
 func (o *Operations) Rebalance(ctx context.Context) ([]string, error) {
 	for {
 		resp, err := callLeader(ctx, o, o.placement.SequencerMember(), &kvdpb.RebalanceRequest{}, o.balancer.Pass, kvdpb.LoadsClient.Pass)
@@ -106,7 +106,7 @@ func (o *Operations) Rebalance(ctx context.Context) ([]string, error) {
 	}
 }
 
-// MoveLeader implements shards.Operations. It forwards the request to the leader, because only the
+// MoveLeader implements shards.ShardOperations. It forwards the request to the leader, because only the
 // leader can transfer leadership.
 func (o *Operations) MoveLeader(ctx context.Context, to uint64) error {
 	leader := o.placement.SequencerMember()

@@ -46,7 +46,7 @@ func (o *Operations) compareAndSet(
 		"its response was lost, and another change followed. Check the current value before you retry")
 }
 
-// Settings implements shards.Operations.
+// Settings implements shards.ShardOperations.
 func (o *Operations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
 	if !reqctx.AllowedWithoutQuorum(ctx) {
 		if err := o.placement.Barrier(ctx); err != nil {
@@ -61,7 +61,7 @@ func (o *Operations) Settings(ctx context.Context) ([]clusterstate.Setting, erro
 	return all, nil
 }
 
-// ChangeSetting implements shards.Operations.
+// ChangeSetting implements shards.ShardOperations.
 func (o *Operations) ChangeSetting(ctx context.Context, name, value string, reset bool) (clusterstate.Setting, error) {
 	for {
 		if err := o.placement.Barrier(ctx); err != nil {
@@ -97,7 +97,7 @@ func (o *Operations) ChangeSetting(ctx context.Context, name, value string, rese
 	}
 }
 
-// SetLimit implements ratelimits.Store.
+// SetLimit implements ratelimits.LimitStore.
 func (o *Operations) SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error) {
 	return o.changeLimit(ctx, req.Name, func(before *kvdpb.Limit) (*kvdpb.Limit, error) {
 		if before == nil && req.Prefix == nil && req.User == nil {
@@ -122,7 +122,7 @@ func (o *Operations) SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (
 	})
 }
 
-// RemoveLimit implements ratelimits.Store.
+// RemoveLimit implements ratelimits.LimitStore.
 func (o *Operations) RemoveLimit(ctx context.Context, name string) error {
 	_, err := o.changeLimit(ctx, name, func(before *kvdpb.Limit) (*kvdpb.Limit, error) {
 		if before == nil {

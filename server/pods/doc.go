@@ -13,7 +13,7 @@
 // A pod on a lost node cannot do any of this. The sequencer's member therefore looks for members
 // that are down and whose pods will not be recreated, and removes them when that is safe.
 //
-// A member without a configured zone uses its node's zone ([Set.Zone]).
+// A member without a configured zone uses its node's zone ([StatefulSet.Zone]).
 //
 // It must never remove a member whose pod may come back. No member is removed if the StatefulSet
 // cannot be read, is being deleted, or is scaled to zero.

@@ -22,16 +22,16 @@ const (
 	removeTimeout = time.Minute
 	// leaveRetry is how long a member waits before it tries again to leave or stop.
 	leaveRetry = time.Second
-	// Linger is a value for Config.Linger, the time that a member keeps serving after a termination
+	// PodLinger is a value for PodConfig.PodLinger, the time that a member keeps serving after a termination
 	// signal. It is long enough for most Kubernetes clusters to stop routing to a terminating pod.
-	Linger = 5 * time.Second
+	PodLinger = 5 * time.Second
 	// maxRetireWait limits how long a restarting member keeps running because the others need it.
 	maxRetireWait = 5 * time.Minute
 )
 
-// Config configures a Keeper. All fields except Linger are required.
-type Config struct {
-	Set *Set
+// PodConfig configures a PodKeeper. All fields except PodLinger are required.
+type PodConfig struct {
+	Set *StatefulSet
 	// Linger is the minimum time that a member keeps serving after a termination signal. Services
 	// still send it new connections during that time, and those would hang if the pod were gone.
 	Linger time.Duration
@@ -56,20 +56,22 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// Keeper keeps the cluster's membership in line with the StatefulSet.
-type Keeper struct {
-	cfg    Config
+// PodKeeper keeps the cluster's membership in line with the StatefulSet.
+type PodKeeper struct {
+	cfg    PodConfig
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 	// refusals holds the last logged removal error of each member. Only Start's goroutine uses it.
 	refusals map[uint64]string
 }
 
-// New returns a keeper that does nothing until Start or Retire.
-func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, refusals: map[uint64]string{}} }
+// NewPodKeeper returns a keeper that does nothing until Start or Retire.
+func NewPodKeeper(cfg PodConfig) *PodKeeper {
+	return &PodKeeper{cfg: cfg, refusals: map[uint64]string{}}
+}
 
 // Start periodically removes members that are down and whose pods will not be recreated.
-func (k *Keeper) Start() {
+func (k *PodKeeper) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.done.Go(func() {
@@ -82,7 +84,7 @@ func (k *Keeper) Start() {
 }
 
 // Close stops the work that Start began, and waits for it.
-func (k *Keeper) Close() {
+func (k *PodKeeper) Close() {
 	if k.cancel != nil {
 		k.cancel()
 	}
@@ -90,7 +92,7 @@ func (k *Keeper) Close() {
 }
 
 // removeDismissed removes the members that are down and whose pods will not be recreated.
-func (k *Keeper) removeDismissed(ctx context.Context) {
+func (k *PodKeeper) removeDismissed(ctx context.Context) {
 	absent := k.cfg.Absences()
 	var down []*kvdpb.Member
 	for _, m := range k.cfg.Members() {
@@ -149,13 +151,13 @@ func podOf(m *kvdpb.Member) string {
 //
 // The wait comes first because a removed member cannot serve the clients that a Kubernetes Service
 // still sends to it.
-func (k *Keeper) Retire(ctx context.Context) {
+func (k *PodKeeper) Retire(ctx context.Context) {
 	if timeutil.Sleep(ctx, k.cfg.Linger) {
 		k.depart(ctx)
 	}
 }
 
-func (k *Keeper) depart(ctx context.Context) {
+func (k *PodKeeper) depart(ctx context.Context) {
 	set, err := k.cfg.Set.read(ctx)
 	if err != nil {
 		k.cfg.Logger.Warn("cannot determine whether this pod will be recreated; the member stays in the cluster", zap.Error(err))
@@ -188,7 +190,7 @@ func (k *Keeper) depart(ctx context.Context) {
 
 // leave retries this member's removal until it succeeds or ctx ends, and reports whether it
 // succeeded.
-func (k *Keeper) leave(ctx context.Context) bool {
+func (k *PodKeeper) leave(ctx context.Context) bool {
 	refusal := ""
 	for {
 		err := k.cfg.Leave(ctx)
@@ -208,7 +210,7 @@ func (k *Keeper) leave(ctx context.Context) bool {
 
 // awaitOthers returns when this member is safe to stop. A PodDisruptionBudget is not enough: it
 // counts ready pods, but a member may have lost a disk or fallen behind since it became ready.
-func (k *Keeper) awaitOthers(ctx context.Context) {
+func (k *PodKeeper) awaitOthers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxRetireWait)
 	defer cancel()
 	last := ""

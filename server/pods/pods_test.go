@@ -44,7 +44,7 @@ func (k *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // openFake serves the fake API and returns a client for it.
-func openFake(t *testing.T, k *kubernetes) *Set {
+func openFake(t *testing.T, k *kubernetes) *StatefulSet {
 	t.Helper()
 	srv := httptest.NewTLSServer(k)
 	t.Cleanup(srv.Close)
@@ -91,10 +91,10 @@ func TestOnlyScaledDownPodsCountAsPermanentlyRemoved(t *testing.T) {
 	}
 }
 
-// keeper returns a pod's Keeper and the count of its attempts to leave. leaves holds their results.
-func keeper(t *testing.T, k *kubernetes, pod string, joins bool, leaves ...error) (*Keeper, *int) {
+// keeper returns a pod's PodKeeper and the count of its attempts to leave. leaves holds their results.
+func keeper(t *testing.T, k *kubernetes, pod string, joins bool, leaves ...error) (*PodKeeper, *int) {
 	tries := 0
-	return New(Config{
+	return NewPodKeeper(PodConfig{
 		Set: openFake(t, k), Pod: pod, Joins: joins, Logger: zap.NewNop(),
 		Needed: func(context.Context) string { return "" },
 		Leave: func(context.Context) error {
@@ -171,7 +171,7 @@ func TestMembersThatStayDownAfterAScaleDownAreRemoved(t *testing.T) {
 	long, short := time.Now().Add(-time.Hour), time.Now()
 	var removed []uint64
 	refuse := false
-	k := New(Config{
+	k := NewPodKeeper(PodConfig{
 		Set: openFake(t, &kubernetes{set: `{"spec":{"replicas":3}}`}), Logger: zap.NewNop(),
 		Members: func() []*kvdpb.Member {
 			return []*kvdpb.Member{

@@ -21,23 +21,23 @@ import (
 const (
 	// accountDir is where Kubernetes mounts the credentials of the pod's service account.
 	accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
-	// requestTimeout limits one request to the Kubernetes API.
-	requestTimeout = 5 * time.Second
+	// kubernetesTimeout limits one request to the Kubernetes API.
+	kubernetesTimeout = 5 * time.Second
 	// maxResponseBytes limits the size of a response from the Kubernetes API. That is enough for
 	// any object, because Kubernetes stores objects in etcd, whose limit is 1.5 MiB.
 	maxResponseBytes = 4 << 20
 )
 
-// Set is a client of the Kubernetes API for one StatefulSet.
-type Set struct {
+// StatefulSet is a client of the Kubernetes API for one StatefulSet.
+type StatefulSet struct {
 	name, namespace string
 	api             *url.URL
 	tokenFile       string
 	client          *http.Client
 }
 
-// Open returns a client that uses the pod's environment variables and service account.
-func Open(name string, getenv func(string) string) (*Set, error) {
+// OpenStatefulSet returns a client that uses the pod's environment variables and service account.
+func OpenStatefulSet(name string, getenv func(string) string) (*StatefulSet, error) {
 	host, port := getenv("KUBERNETES_SERVICE_HOST"), getenv("KUBERNETES_SERVICE_PORT")
 	if host == "" || port == "" {
 		return nil, errors.New("this process is not running in a pod: KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set")
@@ -45,7 +45,7 @@ func Open(name string, getenv func(string) string) (*Set, error) {
 	return open(name, &url.URL{Scheme: "https", Host: net.JoinHostPort(host, port)}, accountDir)
 }
 
-func open(name string, api *url.URL, account string) (*Set, error) {
+func open(name string, api *url.URL, account string) (*StatefulSet, error) {
 	namespace, err := os.ReadFile(filepath.Join(account, "namespace"))
 	if err != nil {
 		return nil, fmt.Errorf("the pod has no service account: %w", err)
@@ -58,10 +58,10 @@ func open(name string, api *url.URL, account string) (*Set, error) {
 	if !pool.AppendCertsFromPEM(authorities) {
 		return nil, fmt.Errorf("%s contains no certificate", filepath.Join(account, "ca.crt"))
 	}
-	return &Set{
+	return &StatefulSet{
 		name: name, namespace: strings.TrimSpace(string(namespace)), api: api, tokenFile: filepath.Join(account, "token"),
 		client: &http.Client{
-			Timeout:   requestTimeout,
+			Timeout:   kubernetesTimeout,
 			Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}},
 		},
 	}, nil
@@ -86,7 +86,7 @@ type statefulSet struct {
 }
 
 // read returns the current StatefulSet, or nil if it does not exist.
-func (s *Set) read(ctx context.Context) (*statefulSet, error) {
+func (s *StatefulSet) read(ctx context.Context) (*statefulSet, error) {
 	body, status, err := s.request(ctx, http.MethodGet, "/apis/apps/v1/namespaces", s.namespace, "statefulsets", s.name)
 	switch {
 	case err != nil:
@@ -111,7 +111,7 @@ func (s *statefulSet) runs() bool {
 
 // dismisses reports whether the StatefulSet was scaled down so far that it will not recreate pod.
 // Scaling to zero replicas only pauses the cluster, so it returns false in that case.
-func (s *Set) dismisses(set *statefulSet, pod string) bool {
+func (s *StatefulSet) dismisses(set *statefulSet, pod string) bool {
 	ordinal, ok := s.ordinal(pod)
 	if !ok || !set.runs() || set.Spec.Replicas == nil {
 		return false
@@ -120,7 +120,7 @@ func (s *Set) dismisses(set *statefulSet, pod string) bool {
 }
 
 // ordinal returns the number in a pod's name. ok is false if the pod is not in this StatefulSet.
-func (s *Set) ordinal(pod string) (n int, ok bool) {
+func (s *StatefulSet) ordinal(pod string) (n int, ok bool) {
 	text, ok := strings.CutPrefix(pod, s.name+"-")
 	if !ok {
 		return 0, false
@@ -130,7 +130,7 @@ func (s *Set) ordinal(pod string) (n int, ok bool) {
 }
 
 // dropClaims deletes a pod's PersistentVolumeClaims. Kubernetes keeps them until the pod is gone.
-func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) error {
+func (s *StatefulSet) dropClaims(ctx context.Context, set *statefulSet, pod string) error {
 	for _, t := range set.Spec.VolumeClaimTemplates {
 		claim := t.Metadata.Name + "-" + pod
 		body, status, err := s.request(ctx, http.MethodDelete, "/api/v1/namespaces", s.namespace, "persistentvolumeclaims", claim)
@@ -145,7 +145,7 @@ func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) erro
 	return nil
 }
 
-func (s *Set) request(ctx context.Context, method string, path ...string) (body []byte, status int, err error) {
+func (s *StatefulSet) request(ctx context.Context, method string, path ...string) (body []byte, status int, err error) {
 	// Read the token for every request, because Kubernetes renews it while the pod runs.
 	token, err := os.ReadFile(s.tokenFile)
 	if err != nil {
@@ -187,7 +187,7 @@ const (
 )
 
 // Zone returns the zone label of a node, or "" if the node has none.
-func (s *Set) Zone(ctx context.Context, node string) (string, error) {
+func (s *StatefulSet) Zone(ctx context.Context, node string) (string, error) {
 	body, status, err := s.request(ctx, http.MethodGet, "/api/v1/nodes", node)
 	if err != nil {
 		return "", err

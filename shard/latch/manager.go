@@ -101,9 +101,9 @@ func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) (status
 	if m.writers.Load() == 0 {
 		return Granted
 	}
-	var wide spanset.Set
+	var wide spanset.SpanSet
 	if len(spans) >= wideFrom {
-		wide, spans = spanset.New(slices.Clone(spans)), nil
+		wide, spans = spanset.NewSpanSet(slices.Clone(spans)), nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

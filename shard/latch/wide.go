@@ -12,7 +12,7 @@ const wideFrom = 16
 
 // Coverage is the set of keys that a request has latched.
 type Coverage struct {
-	all, written spanset.Set
+	all, written spanset.SpanSet
 }
 
 // CoverageOf merges latches. The result aliases their keys.
@@ -24,7 +24,7 @@ func CoverageOf(latches []Latch) Coverage {
 			written = append(written, l.Span)
 		}
 	}
-	return Coverage{all: spanset.New(all), written: spanset.New(written)}
+	return Coverage{all: spanset.NewSpanSet(all), written: spanset.NewSpanSet(written)}
 }
 
 // Covers reports whether all keys of span are latched.
@@ -54,7 +54,7 @@ func (m *Manager) blockWideLocked(g *Guard, c Coverage) {
 }
 
 // waitWideLocked makes g wait for the guards that hold a write latch on any key of spans.
-func (m *Manager) waitWideLocked(g *Guard, spans spanset.Set) {
+func (m *Manager) waitWideLocked(g *Guard, spans spanset.SpanSet) {
 	for i := range spans {
 		m.visitPointsLocked(&spans[i], func(p *point) bool {
 			if p.holder != nil {

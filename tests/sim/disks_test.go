@@ -57,7 +57,7 @@ type diskCluster struct {
 func newDiskCluster(t *testing.T, rng *rand.Rand, replicas int, machines []machine) *diskCluster {
 	c := &diskCluster{t: t, rng: rng, state: clusterstate.NewState(), scheduler: scheduler.New(), replicas: replicas, machines: machines,
 		shardBytes: map[uint64]int64{clusterstate.FirstShard: 0}, tenantBytes: map[uint32]int64{}}
-	entry := clustertest.Init(t, clusterstate.FirstShards, len(machines))
+	entry := clustertest.InitCluster(t, clusterstate.FirstShards, len(machines))
 	for i, m := range entry.Members {
 		m.Zone = machines[i].zone
 	}

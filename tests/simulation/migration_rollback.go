@@ -16,11 +16,13 @@ import (
 
 // backConfig configures a rollback to the source, which stands in for etcd. The low MaxTxnOps sends
 // one revision at a time, because kvd may skip revisions if transactions conflict.
-func (c *migrateCommand) backConfig() back.Config {
-	return back.Config{From: c.to, To: c.from, MaxTxnOps: 7, OnTrouble: func(err error) { c.x.Note("retrying: %v", err) }}
+func (c *migrateCommand) backConfig() back.RollbackConfig {
+	return back.RollbackConfig{From: c.to, To: c.from, MaxTxnOps: 7, OnTrouble: func(err error) { c.x.Note("retrying: %v", err) }}
 }
 
-func migrateBack(ctx context.Context, c *migrateCommand) error { return back.Run(ctx, c.backConfig()) }
+func migrateBack(ctx context.Context, c *migrateCommand) error {
+	return back.RunRollback(ctx, c.backConfig())
+}
 
 // migrateBackSwitch reports the start and the end of the pause as steps for interruptions.
 func migrateBackSwitch(ctx context.Context, c *migrateCommand) error {
@@ -32,7 +34,7 @@ func migrateBackSwitch(ctx context.Context, c *migrateCommand) error {
 		}()
 	})
 	config := c.backConfig()
-	config.OnProgress = func(p back.Progress) {
+	config.OnProgress = func(p back.RollbackProgress) {
 		if p.Reached >= p.Current {
 			caughtUp()
 		}

@@ -234,7 +234,7 @@ func (d *disaster) interrupt(via *member) {
 		<-done
 		// The next plan does not repeat the warnings of this one, in case it was committed.
 		_ = within(recoveryTimeout, func(ctx context.Context) error {
-			resp, err := recoveryclient.Plan(ctx, d.survivors[0].recovery(), req)
+			resp, err := recoveryclient.PlanRecovery(ctx, d.survivors[0].recovery(), req)
 			if resp.GetPhase() != kvdpb.RecoverResponse_PLANNED {
 				d.plans = append(d.plans, resp.Plan)
 			}

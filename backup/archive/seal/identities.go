@@ -36,7 +36,7 @@ func ReadIdentities(paths []string, ask func(path string) ([]byte, error)) (*Ide
 	}
 	i := &Identities{}
 	for _, path := range paths {
-		text, err := ReadText(path)
+		text, err := ReadKeyText(path)
 		if err != nil {
 			return nil, err
 		}
@@ -49,8 +49,8 @@ func ReadIdentities(paths []string, ask func(path string) ([]byte, error)) (*Ide
 	return i, nil
 }
 
-// ReadText reads a key file. It accepts a byte order mark and UTF-16, which some systems write.
-func ReadText(path string) (string, error) {
+// ReadKeyText reads a key file. It accepts a byte order mark and UTF-16, which some systems write.
+func ReadKeyText(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err

@@ -14,14 +14,14 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Logs is the part of backup.Replicas that a copy needs.
-type Logs interface {
+// RaftLogs is the part of backup.Replicas that a copy needs.
+type RaftLogs interface {
 	Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error
 	Engine() *mvcc.Engine
 }
 
-// Copy is a temporary copy of a replica that has applied the replica's whole log.
-type Copy struct {
+// TailCopy is a temporary copy of a replica that has applied the replica's whole log.
+type TailCopy struct {
 	*shard.Replica
 	// Commits lists the cross-shard commits that the copy has applied in addition to the replica.
 	// Commits up to the revision Forgotten may be missing from the list.
@@ -32,10 +32,10 @@ type Copy struct {
 
 var errFound = errors.New("the log has an unapplied command")
 
-// Apply copies a replica into a new directory within parent, and applies the rest of its log. The
-// copy uses hard links, so parent must be on the same file system. Apply returns nil if the replica
+// ApplyRaftTail copies a replica into a new directory within parent, and applies the rest of its log. The
+// copy uses hard links, so parent must be on the same file system. ApplyRaftTail returns nil if the replica
 // has applied its whole log.
-func Apply(ctx context.Context, logs Logs, r *shard.Replica, parent string) (*Copy, error) {
+func ApplyRaftTail(ctx context.Context, logs RaftLogs, r *shard.Replica, parent string) (*TailCopy, error) {
 	applied, _ := r.Applied()
 	if err := logs.Unapplied(r.Shard(), r.ID(), applied, func([]byte) error { return errFound }); !errors.Is(err, errFound) {
 		return nil, err
@@ -44,14 +44,14 @@ func Apply(ctx context.Context, logs Logs, r *shard.Replica, parent string) (*Co
 	if err != nil {
 		return nil, err
 	}
-	c := &Copy{dir: dir}
+	c := &TailCopy{dir: dir}
 	if err := c.fill(ctx, logs, r); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
 
-func (c *Copy) fill(ctx context.Context, logs Logs, r *shard.Replica) (err error) {
+func (c *TailCopy) fill(ctx context.Context, logs RaftLogs, r *shard.Replica) (err error) {
 	store := filepath.Join(c.dir, "store")
 	if err := r.Store().Checkpoint(store); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (c *Copy) fill(ctx context.Context, logs Logs, r *shard.Replica) (err error
 }
 
 // Close deletes the copy.
-func (c *Copy) Close() (err error) {
+func (c *TailCopy) Close() (err error) {
 	if c.Replica != nil {
 		err = c.Replica.Close()
 	}

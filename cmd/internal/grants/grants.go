@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
-// User is a user and the key prefixes that it may use.
-type User struct {
+// GrantedUser is a user and the key prefixes that it may use.
+type GrantedUser struct {
 	Name      string   `yaml:"name"`
 	Read      []string `yaml:"read"`
 	ReadWrite []string `yaml:"readwrite"`
@@ -43,7 +43,7 @@ var prefixMistakes = []printable.Mistake{
 
 // Check returns an error if the user has no name, is root (which cannot be limited to prefixes), or
 // has a prefix that is empty or looks like a typing error.
-func (u *User) Check() error {
+func (u *GrantedUser) Check() error {
 	switch {
 	case u.Name == "":
 		return errors.New("a user has no name")
@@ -64,7 +64,7 @@ func (u *User) Check() error {
 }
 
 // permissions maps each prefix to the access that the user gets.
-func (u *User) permissions() map[string]clientv3.PermissionType {
+func (u *GrantedUser) permissions() map[string]clientv3.PermissionType {
 	all := map[string]clientv3.PermissionType{}
 	for _, prefix := range u.Read {
 		all[prefix] = clientv3.PermissionType(clientv3.PermRead)
@@ -77,7 +77,7 @@ func (u *User) permissions() map[string]clientv3.PermissionType {
 
 // AddGrants creates the user and its role if they are missing, and grants the prefixes. With an empty
 // password, a new user can log in only with a certificate. Errors suggest commands for cluster.
-func AddGrants(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, u User, password string) error {
+func AddGrants(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, u GrantedUser, password string) error {
 	var roles []string
 	user, err := auth.UserGet(ctx, u.Name)
 	if err == nil {
@@ -136,7 +136,7 @@ func addRole(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, n
 // ApplyGrants is like AddGrants, but also revokes the permissions of the user's role that u does not list, and
 // updates the password. An empty password removes the user's password. ApplyGrants skips whatever is
 // already up to date, so that repeating it does not invalidate clients' tokens.
-func ApplyGrants(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, u User, password string) error {
+func ApplyGrants(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, u GrantedUser, password string) error {
 	if err := AddGrants(ctx, auth, cluster, u, password); err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ const (
 	// Nothing is rejected once the backlog has been short for backlogFor. After the same time
 	// without a rejection, the backlog may grow to half of a deadline.
 	backlogFor = time.Second
-	// shortInterval is the time between calls of Config.Short, which reads several files.
+	// shortInterval is the time between calls of ShedderConfig.Short, which reads several files.
 	shortInterval = time.Second
 	// minTimeouts is the number of timeouts in one sample below which they may be a coincidence.
 	minTimeouts = 8
@@ -31,8 +31,8 @@ const (
 	maxOverload = 5 * time.Minute
 )
 
-// Config configures a [Shedder].
-type Config struct {
+// ShedderConfig configures a [Shedder].
+type ShedderConfig struct {
 	// MinBacklog is the lowest limit on the backlog. It keeps batches large, and keeps the member
 	// with the lowest latency from taking all of the cluster's capacity.
 	MinBacklog int64
@@ -45,7 +45,7 @@ type Config struct {
 
 // Shedder measures the backlog of a member's writes. A nil Shedder rejects nothing.
 type Shedder struct {
-	cfg Config
+	cfg ShedderConfig
 	// overloaded changes only under mu.
 	overloaded atomic.Bool
 
@@ -67,7 +67,7 @@ type Shedder struct {
 	overloadBegan, lastRejected time.Time
 	// lastBacklog is when a call last found the backlog at half of its limit or more.
 	lastBacklog time.Time
-	// short is the last result of Config.Short, which is called only during an overload.
+	// short is the last result of ShedderConfig.Short, which is called only during an overload.
 	short   bool
 	shortAt time.Time
 }
@@ -80,8 +80,8 @@ type sample struct {
 	latency time.Duration
 }
 
-// New returns a Shedder.
-func New(cfg Config) *Shedder {
+// NewShedder returns a Shedder.
+func NewShedder(cfg ShedderConfig) *Shedder {
 	return &Shedder{cfg: cfg, sample: sample{began: time.Now()}}
 }
 
@@ -134,27 +134,27 @@ func (s *Shedder) limit(wait time.Duration) int64 {
 // backlog estimates the number of writes that will finish before a new one.
 func (s *Shedder) backlog() int64 { return min(s.running, s.begun-s.served) }
 
-// Write is a running write. End does nothing for the zero value.
-type Write struct {
+// ShedderWrite is a running write. End does nothing for the zero value.
+type ShedderWrite struct {
 	s      *Shedder
 	number int64
 	began  time.Time
 }
 
 // Begin counts a write until its End is called.
-func (s *Shedder) Begin() Write {
+func (s *Shedder) Begin() ShedderWrite {
 	if s == nil {
-		return Write{}
+		return ShedderWrite{}
 	}
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.begun, s.running, s.accepted = s.begun+1, s.running+1, max(s.accepted-1, 0)
-	return Write{s, s.begun, now}
+	return ShedderWrite{s, s.begun, now}
 }
 
 // End records the write's result.
-func (w Write) End(ctx context.Context, err error) {
+func (w ShedderWrite) End(ctx context.Context, err error) {
 	s := w.s
 	if s == nil {
 		return

@@ -32,7 +32,7 @@ type server struct {
 func withServer(t *testing.T, test func(*testing.T, *server)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &server{}
-		s.Shedder = New(Config{MinBacklog: minBacklog, Timeout: 7 * time.Second, Short: s.busy.Load, Logger: zap.NewNop()})
+		s.Shedder = NewShedder(ShedderConfig{MinBacklog: minBacklog, Timeout: 7 * time.Second, Short: s.busy.Load, Logger: zap.NewNop()})
 		defer s.calls.Wait()
 		test(t, s)
 	})

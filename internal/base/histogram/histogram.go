@@ -41,8 +41,8 @@ func (h *Histogram) Observe(d time.Duration) {
 // Since records the duration from the given start time until now.
 func (h *Histogram) Since(began time.Time) { h.Observe(time.Since(began)) }
 
-// Snapshot is a copy of a histogram's counts.
-type Snapshot struct {
+// HistogramSnapshot is a copy of a histogram's counts.
+type HistogramSnapshot struct {
 	// Count is the number of observations, and Sum is their total.
 	Count uint64
 	Sum   time.Duration
@@ -53,11 +53,11 @@ type Snapshot struct {
 }
 
 // Snapshot returns a copy of the counts. It may or may not include concurrent observations.
-func (h *Histogram) Snapshot() Snapshot {
+func (h *Histogram) Snapshot() HistogramSnapshot {
 	if h == nil {
-		return Snapshot{}
+		return HistogramSnapshot{}
 	}
-	s := Snapshot{
+	s := HistogramSnapshot{
 		Sum:    time.Duration(h.sum.Load()),
 		Bounds: make([]time.Duration, h.bounded), Cumulative: make([]uint64, h.bounded),
 	}

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Count is the number of requests for a key, or for a range of keys.
-type Count struct {
+// HotKeyCount is the number of requests for a key, or for a range of keys.
+type HotKeyCount struct {
 	Reads, Writes float64
 	// Range is set if the count is for a range of keys instead of a single key. A range counts
 	// toward the totals, but is never picked as a hot key.
@@ -25,13 +25,13 @@ const (
 	dominantShare = 0.2
 )
 
-// Pick returns the indexes of at most limit hot keys. The hottest key comes first. The most written
+// PickHotKeys returns the indexes of at most limit hot keys. The hottest key comes first. The most written
 // key and the most read key come next, so that one kind of request cannot hide the other. The
 // remaining hot keys follow in descending order.
-func Pick(counts []Count, limit int) []int {
-	all := rank(counts, func(c Count) float64 { return c.Reads + c.Writes })
-	writes := rank(counts, func(c Count) float64 { return c.Writes })
-	reads := rank(counts, func(c Count) float64 { return c.Reads })
+func PickHotKeys(counts []HotKeyCount, limit int) []int {
+	all := rank(counts, func(c HotKeyCount) float64 { return c.Reads + c.Writes })
+	writes := rank(counts, func(c HotKeyCount) float64 { return c.Writes })
+	reads := rank(counts, func(c HotKeyCount) float64 { return c.Reads })
 	var picked []int
 	for _, i := range slices.Concat(first(all), first(writes), first(reads), all) {
 		if len(picked) < limit && !slices.Contains(picked, i) {
@@ -44,7 +44,7 @@ func Pick(counts []Count, limit int) []int {
 func first(indexes []int) []int { return indexes[:min(len(indexes), 1)] }
 
 // rank returns the indexes of the keys that are hot by one measure, in descending order.
-func rank(counts []Count, measure func(Count) float64) (hot []int) {
+func rank(counts []HotKeyCount, measure func(HotKeyCount) float64) (hot []int) {
 	total := 0.0
 	for _, c := range counts {
 		total += measure(c)
@@ -53,7 +53,7 @@ func rank(counts []Count, measure func(Count) float64) (hot []int) {
 		return nil
 	}
 	threshold := total * minShare
-	if !slices.ContainsFunc(counts, func(c Count) bool { return c.Range }) {
+	if !slices.ContainsFunc(counts, func(c HotKeyCount) bool { return c.Range }) {
 		threshold = max(threshold, total*min(minFactor/float64(len(counts)), dominantShare))
 	}
 	for i, c := range counts {

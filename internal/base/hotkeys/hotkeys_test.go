@@ -8,13 +8,13 @@ import (
 )
 
 func TestPickFindsHotKeys(t *testing.T) {
-	counts := slices.Repeat([]Count{{Reads: 1}}, 100)
-	require.Empty(t, Pick(counts, 4), "no key stands out")
-	require.Empty(t, Pick(nil, 4))
+	counts := slices.Repeat([]HotKeyCount{{Reads: 1}}, 100)
+	require.Empty(t, PickHotKeys(counts, 4), "no key stands out")
+	require.Empty(t, PickHotKeys(nil, 4))
 
-	counts[10], counts[20], counts[30] = Count{Reads: 50}, Count{Reads: 90}, Count{Writes: 2}
-	counts[40] = Count{Reads: 500, Range: true}
-	require.Equal(t, []int{20, 30, 10}, Pick(counts, 4))
-	require.Equal(t, []int{20}, Pick(counts, 1))
-	require.Equal(t, []int{0}, Pick([]Count{{Writes: 1}}, 4), "the only key")
+	counts[10], counts[20], counts[30] = HotKeyCount{Reads: 50}, HotKeyCount{Reads: 90}, HotKeyCount{Writes: 2}
+	counts[40] = HotKeyCount{Reads: 500, Range: true}
+	require.Equal(t, []int{20, 30, 10}, PickHotKeys(counts, 4))
+	require.Equal(t, []int{20}, PickHotKeys(counts, 1))
+	require.Equal(t, []int{0}, PickHotKeys([]HotKeyCount{{Writes: 1}}, 4), "the only key")
 }

@@ -13,8 +13,8 @@ import (
 // minDuration is the duration that an item must exceed to be recorded at all.
 const minDuration = time.Millisecond
 
-// List keeps the slowest recent items. Create one with New.
-type List[T any] struct {
+// SlowestList keeps the slowest recent items. Create one with NewSlowestList.
+type SlowestList[T any] struct {
 	size int
 	span time.Duration
 
@@ -27,35 +27,35 @@ type List[T any] struct {
 		sync.Mutex
 		// present and past hold the items of the current and the previous time window, slowest
 		// first.
-		present, past []Entry[T]
+		present, past []SlowestEntry[T]
 	}
 }
 
-// Entry is one recorded item.
-type Entry[T any] struct {
+// SlowestEntry is one recorded item.
+type SlowestEntry[T any] struct {
 	// At is when the item finished, and Took is its duration.
 	At   time.Time
 	Took time.Duration
 	What T
 }
 
-// New returns a list that keeps the slowest items of the current and the previous time window. The
+// NewSlowestList returns a list that keeps the slowest items of the current and the previous time window. The
 // argument size is the number of items per window, and span is the length of a window.
-func New[T any](size int, span time.Duration) *List[T] {
-	return &List[T]{size: size, span: span}
+func NewSlowestList[T any](size int, span time.Duration) *SlowestList[T] {
+	return &SlowestList[T]{size: size, span: span}
 }
 
 // Wants reports whether an item that finishes now would be kept. It returns false for a nil list.
-func (l *List[T]) Wants(took time.Duration, now time.Time) bool {
+func (l *SlowestList[T]) Wants(took time.Duration, now time.Time) bool {
 	return l != nil && took > minDuration && (int64(took) > l.enough.Load() || monotime.MonoOf(now) >= l.until.Load())
 }
 
 // Add records an item if it is among the slowest of the current window.
-func (l *List[T]) Add(e Entry[T]) {
+func (l *SlowestList[T]) Add(e SlowestEntry[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.turnLocked(e.At)
-	i, _ := slices.BinarySearchFunc(l.mu.present, e.Took, func(o Entry[T], took time.Duration) int { return cmp.Compare(took, o.Took) })
+	i, _ := slices.BinarySearchFunc(l.mu.present, e.Took, func(o SlowestEntry[T], took time.Duration) int { return cmp.Compare(took, o.Took) })
 	if i == l.size {
 		return
 	}
@@ -70,7 +70,7 @@ func (l *List[T]) Add(e Entry[T]) {
 }
 
 // turnLocked starts a new window if the current one has ended.
-func (l *List[T]) turnLocked(now time.Time) {
+func (l *SlowestList[T]) turnLocked(now time.Time) {
 	until := l.until.Load()
 	if monotime.MonoOf(now) < until {
 		return
@@ -85,11 +85,11 @@ func (l *List[T]) turnLocked(now time.Time) {
 }
 
 // Entries returns the items of the current and the previous time window, slowest first.
-func (l *List[T]) Entries(now time.Time) []Entry[T] {
+func (l *SlowestList[T]) Entries(now time.Time) []SlowestEntry[T] {
 	l.mu.Lock()
 	l.turnLocked(now)
 	all := slices.Concat(l.mu.present, l.mu.past)
 	l.mu.Unlock()
-	slices.SortStableFunc(all, func(a, b Entry[T]) int { return cmp.Compare(b.Took, a.Took) })
+	slices.SortStableFunc(all, func(a, b SlowestEntry[T]) int { return cmp.Compare(b.Took, a.Took) })
 	return all
 }

@@ -9,10 +9,10 @@ import (
 )
 
 func TestListKeepsSlowestItemsOfLastTwoTimeWindows(t *testing.T) {
-	l, now := New[int](3, time.Minute), time.Now()
+	l, now := NewSlowestList[int](3, time.Minute), time.Now()
 	add := func(took time.Duration, what int) {
 		if l.Wants(took, now) {
-			l.Add(Entry[int]{At: now, Took: took, What: what})
+			l.Add(SlowestEntry[int]{At: now, Took: took, What: what})
 		}
 	}
 	kept := func() (what []int) {
@@ -39,8 +39,8 @@ func TestListKeepsSlowestItemsOfLastTwoTimeWindows(t *testing.T) {
 }
 
 func BenchmarkWants(b *testing.B) {
-	l, now := New[int](1, time.Hour), time.Now()
-	l.Add(Entry[int]{At: now, Took: time.Hour})
+	l, now := NewSlowestList[int](1, time.Hour), time.Now()
+	l.Add(SlowestEntry[int]{At: now, Took: time.Hour})
 	for b.Loop() {
 		if l.Wants(time.Second, now) {
 			b.Fatal()

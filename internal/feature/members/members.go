@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// New returns the feature that serves MemberAdmin. cancelRemoval is placement.Node.CancelRemoval.
-func New(cancelRemoval func(ctx context.Context, member uint64) error) feature.Feature {
+// NewMemberService returns the feature that serves MemberAdmin. cancelRemoval is placement.Node.CancelRemoval.
+func NewMemberService(cancelRemoval func(ctx context.Context, member uint64) error) feature.Feature {
 	cancel := func(ctx context.Context, req *kvdpb.CancelRemovalRequest) (*kvdpb.CancelRemovalResponse, error) {
 		if err := cancelRemoval(ctx, req.MemberId); err != nil {
 			return nil, feature.MembershipError(ctx, err)

@@ -7,18 +7,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Store changes the rate limits of the cluster. Errors are gRPC statuses.
-type Store interface {
+// LimitStore changes the rate limits of the cluster. Errors are gRPC statuses.
+type LimitStore interface {
 	SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
 	RemoveLimit(ctx context.Context, name string) error
 }
 
-// ListFunc returns all limits, and their usage on all members.
-type ListFunc = func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+// ListLimitsFunc returns all limits, and their usage on all members.
+type ListLimitsFunc = func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
 
-// New returns the feature that lists, sets and removes rate limits. workers are the background
+// NewLimitService returns the feature that lists, sets and removes rate limits. workers are the background
 // loops that keep this member's share of each limit up to date.
-func New(store Store, list ListFunc, workers ...feature.Loop) feature.Feature {
+func NewLimitService(store LimitStore, list ListLimitsFunc, workers ...feature.Loop) feature.Feature {
 	set := func(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.LimitSetResponse, error) {
 		l, err := store.SetLimit(ctx, req)
 		return &kvdpb.LimitSetResponse{Limit: l}, err

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Operations changes the placement of shards and the cluster settings. Errors are gRPC statuses.
-type Operations interface {
+// ShardOperations changes the placement of shards and the cluster settings. Errors are gRPC statuses.
+type ShardOperations interface {
 	// Transfer makes a member the preferred owner of a shard, and returns once the member serves
 	// the shard. If member is 0, Transfer clears the shard's preferred owner instead.
 	Transfer(ctx context.Context, shard, member uint64) error

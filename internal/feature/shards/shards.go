@@ -34,11 +34,11 @@ type Cluster interface {
 	ActiveAlarms() []*kvdpb.Alarm
 }
 
-// Config holds the dependencies of the feature.
-type Config struct {
+// ShardServiceConfig holds the dependencies of the feature.
+type ShardServiceConfig struct {
 	Router     Router
 	Cluster    Cluster
-	Operations Operations
+	Operations ShardOperations
 	SplitAt    func(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
 	// Remove removes a member. ForceRemove skips the safety checks, and is nil in a tenant.
 	Remove, ForceRemove func(ctx context.Context, id uint64) ([]*kvdpb.Member, error)
@@ -48,7 +48,7 @@ type Config struct {
 
 type server struct {
 	kvdpb.UnimplementedShardAdminServer
-	Config
+	ShardServiceConfig
 }
 
 var policies = feature.Policies{
@@ -60,10 +60,10 @@ var policies = feature.Policies{
 	"Transfer Merge Cancel Rebalance ChangeSetting MoveLeader RemoveMember": {Cost: feature.Essential, Audit: feature.AuditAll},
 }
 
-// New returns the feature that serves the ShardAdmin methods for managing shards. periodic lists
+// NewShardService returns the feature that serves the ShardAdmin methods for managing shards. periodic lists
 // the background loops that measure and balance the shards.
-func New(cfg Config, periodic ...feature.Loop) feature.Feature {
-	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, &server{Config: cfg}, policies), Periodic: periodic}
+func NewShardService(cfg ShardServiceConfig, periodic ...feature.Loop) feature.Feature {
+	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, &server{ShardServiceConfig: cfg}, policies), Periodic: periodic}
 }
 
 // Show implements kvdpb.ShardAdminServer.

@@ -18,7 +18,7 @@ func (twoMembers) Members() []*kvdpb.Member {
 func (twoMembers) ActiveAlarms() []*kvdpb.Alarm { return nil }
 
 func newServer() *server {
-	return &server{Config: Config{Cluster: twoMembers{}, Alive: func(uint64) bool { return true }}}
+	return &server{ShardServiceConfig: ShardServiceConfig{Cluster: twoMembers{}, Alive: func(uint64) bool { return true }}}
 }
 
 func TestShardExplanationNamesDownMembersAndLostQuorum(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// New returns the feature that serves the web console. enabled and gateway are the values of the
+// NewConsoleService returns the feature that serves the web console. enabled and gateway are the values of the
 // flags that enable the console and the JSON gateway.
-func New(enabled, gateway bool) feature.Feature {
+func NewConsoleService(enabled, gateway bool) feature.Feature {
 	if !enabled {
 		return feature.Feature{}
 	}

@@ -43,7 +43,7 @@ const (
 	Sequencer                // handled by placement.Node.HandleFrame
 	Router                   // handled by router.Router.HandleFrame
 	Call                     // handled by peercall.Endpoint.Handle
-	Tunnel                   // handled by tunnel.Set.Receive
+	Tunnel                   // handled by tunnel.Tunnels.Receive
 )
 
 // HandlerOf returns the component that handles a frame. A frame of an unassigned kind goes to the

@@ -135,7 +135,7 @@ func (g *group) stage(ctx context.Context, outcomes chan<- outcome) {
 // packParticipants returns the list of participants that every part gets.
 func (g *group) packParticipants() (list []byte) {
 	for _, p := range g.shards {
-		list = partlist.Append(list, partlist.Participant{Key: p.reply.FirstKey, Generation: p.reply.Generation, Epoch: p.reply.Epoch})
+		list = partlist.AppendPart(list, partlist.Participant{Key: p.reply.FirstKey, Generation: p.reply.Generation, Epoch: p.reply.Epoch})
 	}
 	return list
 }

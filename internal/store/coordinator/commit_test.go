@@ -103,5 +103,5 @@ func TestPackedListHasEveryParticipant(t *testing.T) {
 		{reply: &kvdpb.PartReply{FirstKey: []byte("a"), Generation: 3, Epoch: 4}},
 	}}
 	want := []partlist.Participant{{Key: []byte("m"), Generation: 1, Epoch: 2}, {Key: []byte("a"), Generation: 3, Epoch: 4}}
-	require.Equal(t, want, partlist.OfPart(&kvdpb.Prepared{PackedParticipants: g.packParticipants()}))
+	require.Equal(t, want, partlist.ListOfPart(&kvdpb.Prepared{PackedParticipants: g.packParticipants()}))
 }

@@ -29,7 +29,7 @@ type group struct {
 	refusals int
 
 	// changes has the effects of the transactions that were evaluated so far.
-	changes   overlay.Writes
+	changes   overlay.OverlayWrites
 	revisions overlay.Assigned
 	// scannedBytes is the size of what the evaluation has read on demand.
 	scannedBytes int

@@ -16,7 +16,7 @@ import (
 
 // reader shows a transaction its keys, as the group's earlier transactions have left them.
 type reader struct {
-	overlay.Reader
+	overlay.OverlayReader
 	before ownerKeys
 }
 

@@ -34,7 +34,7 @@ func CommitOf(p *kvdpb.Prepared, revision int64) Commit {
 // Keys returns one key for each shard that takes part in the transaction. Until the transaction is
 // decided, the prepared writes that belong to a key stay in the shard that holds this key.
 func (c Commit) Keys() [][]byte {
-	participants := partlist.Spans(c.Record)
+	participants := partlist.PartSpans(c.Record)
 	keys := append(make([][]byte, 0, len(participants)+1), c.Record.Anchor)
 	for _, p := range participants {
 		// Skip the anchor key, which locates the transaction record and is already in the result.

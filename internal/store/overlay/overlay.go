@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// Writes holds the last change of each key in a sequence of writes. The zero value is empty. Any
+// OverlayWrites holds the last change of each key in a sequence of writes. The zero value is empty. Any
 // number of goroutines may read it while nothing is added.
-type Writes struct{ changes *btree.BTreeG[change] }
+type OverlayWrites struct{ changes *btree.BTreeG[change] }
 
 type change struct {
 	key      []byte
@@ -28,7 +28,7 @@ const treeDegree = 16
 
 // Add appends the effects of one revision, which it retains. They must not include bulk deletes. It
 // reports whether an earlier revision has changed one of their keys.
-func (w *Writes) Add(revision int64, effects []mvcc.Effect) (repeatsKey bool) {
+func (w *OverlayWrites) Add(revision int64, effects []mvcc.Effect) (repeatsKey bool) {
 	if w.changes == nil {
 		w.changes = btree.NewWithFreeListG(treeDegree,
 			func(a, b change) bool { return bytes.Compare(a.key, b.key) < 0 }, btree.NewFreeListG[change](0))
@@ -41,7 +41,7 @@ func (w *Writes) Add(revision int64, effects []mvcc.Effect) (repeatsKey bool) {
 }
 
 // Overlaps reports whether a key of span was changed.
-func (w *Writes) Overlaps(span keyspace.Span) (overlaps bool) {
+func (w *OverlayWrites) Overlaps(span keyspace.Span) (overlaps bool) {
 	w.ascend(span, func(change) bool {
 		overlaps = true
 		return false
@@ -50,7 +50,7 @@ func (w *Writes) Overlaps(span keyspace.Span) (overlaps bool) {
 }
 
 // Head returns the metadata of a key, if the key was changed.
-func (w *Writes) Head(key []byte) (_ mvcc.Head, changed bool) {
+func (w *OverlayWrites) Head(key []byte) (_ mvcc.Head, changed bool) {
 	c, changed := w.find(key)
 	if !changed || c.effect.Tombstone {
 		return mvcc.Head{}, changed
@@ -60,7 +60,7 @@ func (w *Writes) Head(key []byte) (_ mvcc.Head, changed bool) {
 }
 
 // Get returns the newest version of a key, if the key was changed. A deleted key has none.
-func (w *Writes) Get(key []byte) (_ *mvccpb.KeyValue, changed bool) {
+func (w *OverlayWrites) Get(key []byte) (_ *mvccpb.KeyValue, changed bool) {
 	c, changed := w.find(key)
 	if !changed || c.effect.Tombstone {
 		return nil, changed
@@ -68,14 +68,14 @@ func (w *Writes) Get(key []byte) (_ *mvccpb.KeyValue, changed bool) {
 	return c.keyValue(false), true
 }
 
-func (w *Writes) find(key []byte) (change, bool) {
+func (w *OverlayWrites) find(key []byte) (change, bool) {
 	if w.changes == nil {
 		return change{}, false
 	}
 	return w.changes.Get(change{key: key})
 }
 
-func (w *Writes) ascend(span keyspace.Span, fn func(change) bool) {
+func (w *OverlayWrites) ascend(span keyspace.Span, fn func(change) bool) {
 	if w.changes != nil && !span.Empty() {
 		w.changes.AscendRange(change{key: span.Start}, change{key: span.End}, fn)
 	}
@@ -90,15 +90,15 @@ func (c change) keyValue(keysOnly bool) *mvccpb.KeyValue {
 	return kv
 }
 
-// Reader shows Writes on top of Base, which may already contain them. It reads only the newest
+// OverlayReader shows OverlayWrites on top of Base, which may already contain them. It reads only the newest
 // revision. It does not implement eval.BulkDeleter, because a bulk delete reads only the store.
-type Reader struct {
-	Writes *Writes
+type OverlayReader struct {
+	Writes *OverlayWrites
 	Base   eval.Reader
 }
 
 // Head implements eval.Reader.
-func (r Reader) Head(key []byte) (mvcc.Head, error) {
+func (r OverlayReader) Head(key []byte) (mvcc.Head, error) {
 	if head, changed := r.Writes.Head(key); changed {
 		return head, nil
 	}
@@ -106,7 +106,7 @@ func (r Reader) Head(key []byte) (mvcc.Head, error) {
 }
 
 // Get implements eval.Reader.
-func (r Reader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
+func (r OverlayReader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
 	if kv, changed := r.Writes.Get(key); changed {
 		return kv, nil
 	}
@@ -114,7 +114,7 @@ func (r Reader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
 }
 
 // Range implements eval.Reader, with the options Limit, KeysOnly and Desc.
-func (r Reader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
+func (r OverlayReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
 	var changes []change
 	r.Writes.ascend(span, func(c change) bool {
 		changes = append(changes, c)
@@ -161,7 +161,7 @@ func (r Reader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptio
 }
 
 // Count implements eval.Reader.
-func (r Reader) Count(ctx context.Context, span keyspace.Span, _ int64) (int64, error) {
+func (r OverlayReader) Count(ctx context.Context, span keyspace.Span, _ int64) (int64, error) {
 	count, err := r.Base.Count(ctx, span, 0)
 	if err != nil {
 		return 0, err

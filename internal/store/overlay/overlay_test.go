@@ -97,7 +97,7 @@ func drawBase(t *rapid.T) model {
 
 func TestReaderMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		base, writes, changed := drawBase(t), &Writes{}, model{}
+		base, writes, changed := drawBase(t), &OverlayWrites{}, model{}
 		want := maps.Clone(base)
 		// The base already has this many of the writes.
 		applied := rapid.Int64Range(0, 4).Draw(t, "applied")
@@ -132,7 +132,7 @@ func TestReaderMatchesModel(t *testing.T) {
 				require.NoError(t, err)
 				return []any{listed, count, head, kv.String()}
 			}
-			require.Equal(t, read(want), read(Reader{Writes: writes, Base: base}))
+			require.Equal(t, read(want), read(OverlayReader{Writes: writes, Base: base}))
 			require.Equal(t, len(changed.keys(span)) > 0, writes.Overlaps(span))
 		}
 	})
@@ -163,7 +163,7 @@ func drawTxn(t *rapid.T) *pb.TxnRequest {
 
 func TestPlaceholdersGiveSameResultsAsRealRevisions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		base, writes := drawBase(t), &Writes{}
+		base, writes := drawBase(t), &OverlayWrites{}
 		serial, assigned := maps.Clone(base), Assigned{First: baseRevision + oneOf[int64](t, "gap", 1, 2)}
 		var wants, gots []*eval.Result
 		for range 20 {
@@ -173,7 +173,7 @@ func TestPlaceholdersGiveSameResultsAsRealRevisions(t *testing.T) {
 			}
 			want, err := eval.Txn(t.Context(), serial, txn, eval.Bounds{})
 			require.NoError(t, err)
-			got, err := eval.Txn(t.Context(), Reader{Writes: writes, Base: base}, txn, eval.Bounds{})
+			got, err := eval.Txn(t.Context(), OverlayReader{Writes: writes, Base: base}, txn, eval.Bounds{})
 			require.NoError(t, err)
 			wants, gots = append(wants, want), append(gots, got)
 			if len(want.Effects) > 0 {

@@ -15,6 +15,6 @@
 //
 //  1. Both forms hold the same participants in the same order, so the protocol does not depend on
 //     the form. A message has only one form. Code that reads a list must use this package.
-//  2. An owner logs a packed list only if [Contains] has accepted the list. So all replicas can
+//  2. An owner logs a packed list only if [ContainsPart] has accepted the list. So all replicas can
 //     read every stored list to its end.
 package partlist

@@ -17,15 +17,15 @@ type Participant struct {
 	Generation, Epoch uint64
 }
 
-// Message is a message that lists participants in either form: a kvdpb.PartStage, kvdpb.Prepared
+// PartListMessage is a message that lists participants in either form: a kvdpb.PartStage, kvdpb.Prepared
 // or kvdpb.TxnRecord.
-type Message interface {
+type PartListMessage interface {
 	GetParticipants() []*kvdpb.KeySpan
 	GetPackedParticipants() []byte
 }
 
-// Append adds a participant to a packed list.
-func Append(packed []byte, p Participant) []byte {
+// AppendPart adds a participant to a packed list.
+func AppendPart(packed []byte, p Participant) []byte {
 	packed = append(binary.AppendUvarint(packed, uint64(len(p.Key))), p.Key...)
 	return binary.AppendUvarint(binary.AppendUvarint(packed, p.Generation), p.Epoch)
 }
@@ -62,9 +62,9 @@ func walkLogged(packed []byte, fn func(Participant)) {
 	invariants.Assert(ok, "partlist: a logged list of participants is malformed")
 }
 
-// Contains reports whether the list of m is well formed, and has a participant with the given first
+// ContainsPart reports whether the list of m is well formed, and has a participant with the given first
 // key.
-func Contains(m Message, key []byte) bool {
+func ContainsPart(m PartListMessage, key []byte) bool {
 	spans := m.GetParticipants()
 	if len(spans) > 0 {
 		return len(m.GetPackedParticipants()) == 0 &&
@@ -74,15 +74,15 @@ func Contains(m Message, key []byte) bool {
 	return walk(m.GetPackedParticipants(), func(p Participant) { found = found || bytes.Equal(p.Key, key) }) && found
 }
 
-// Len returns the number of participants of m.
-func Len(m Message) int {
+// CountParts returns the number of participants of m.
+func CountParts(m PartListMessage) int {
 	n := len(m.GetParticipants())
 	walkLogged(m.GetPackedParticipants(), func(Participant) { n++ })
 	return n
 }
 
-// Spans returns one span for each participant of m. The caller must not modify the result.
-func Spans(m Message) []*kvdpb.KeySpan {
+// PartSpans returns one span for each participant of m. The caller must not modify the result.
+func PartSpans(m PartListMessage) []*kvdpb.KeySpan {
 	spans := slices.Clip(m.GetParticipants())
 	walkLogged(m.GetPackedParticipants(), func(p Participant) {
 		spans = append(spans, &kvdpb.KeySpan{Start: p.Key, End: slices.Concat(p.Key, []byte{0})})
@@ -90,8 +90,8 @@ func Spans(m Message) []*kvdpb.KeySpan {
 	return spans
 }
 
-// OfPart returns the participants of the commit group that a staged part belongs to.
-func OfPart(part *kvdpb.Prepared) (all []Participant) {
+// ListOfPart returns the participants of the commit group that a staged part belongs to.
+func ListOfPart(part *kvdpb.Prepared) (all []Participant) {
 	for i, span := range part.Participants {
 		p := Participant{Key: span.GetStart()}
 		if s := part.Staged; i < len(s.GetGenerations()) && i < len(s.GetEpochs()) {

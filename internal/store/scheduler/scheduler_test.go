@@ -27,7 +27,7 @@ type cluster struct {
 // newCluster returns a cluster whose shards 2, 3, ... begin on the members 1, 2, ...
 func newCluster(t *testing.T, members int, splitKeys ...string) *cluster {
 	c := &cluster{Scheduler: New(), t: t, state: clusterstate.NewState(), snap: Snapshot{Down: map[uint64]time.Duration{}}}
-	require.Zero(t, c.state.Apply(clusterstate.Command(clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...))).Rejection)
+	require.Zero(t, c.state.Apply(clusterstate.Command(clustertest.InitCluster(t, clusterstate.FirstShards, members, splitKeys...))).Rejection)
 	c.state.Elastic.Settings = &kvdpb.ClusterSettings{Replicas: new(uint32(3))}
 	return c
 }

@@ -27,7 +27,7 @@ type zoned struct {
 // newZoned returns a cluster with one member per character of zones, where "-" means no zone. Each
 // of its twelve shards has replicas on the members listed in on.
 func newZoned(t *testing.T, zones string, on ...uint64) *zoned {
-	in := clustertest.Init(t, clusterstate.FirstShards, len(zones), strings.Split("bcdefghijkl", "")...)
+	in := clustertest.InitCluster(t, clusterstate.FirstShards, len(zones), strings.Split("bcdefghijkl", "")...)
 	for _, d := range in.Shards {
 		d.Replicas = nil
 		for i, m := range on {

@@ -28,8 +28,8 @@ type Backups struct {
 	quorumLost atomic.Bool
 }
 
-// Open creates the backup components. It must be called before the cluster starts.
-func Open(c *cluster.Cluster) (*Backups, error) {
+// OpenBackups creates the backup components. It must be called before the cluster starts.
+func OpenBackups(c *cluster.Cluster) (*Backups, error) {
 	b := &Backups{c: c}
 	from := source{Node: c.Placement, Member: c, c: c}
 	saver, err := backup.New(backup.Config{
@@ -64,7 +64,7 @@ func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.Seq
 
 // Feature returns the API and the background work of the continuous backup.
 func (b *Backups) Feature() feature.Feature {
-	f := backupservice.New(b.Admin())
+	f := backupservice.NewService(b.Admin())
 	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
 	if b.Heartbeats != nil {
 		f.Periodic = append(f.Periodic, b.Heartbeats.Run)

@@ -88,7 +88,7 @@ func (r *capacity) localRefusal() string {
 	return ""
 }
 
-// freeBytes implements operations.Config.FreeBytes.
+// freeBytes implements operations.OperationsConfig.FreeBytes.
 func (c *Cluster) freeBytes() (bytes int64, known bool) {
 	disks, err := c.Host.Disks.Space()
 	if err != nil || len(disks) == 0 {

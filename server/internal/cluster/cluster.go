@@ -42,9 +42,9 @@ const (
 )
 
 // Cluster is this member's part of the data path of one cluster. Its exported fields do not change
-// after Open. Components that are built on a Cluster add their shutdown steps to its Stack.
+// after Open. Components that are built on a Cluster add their shutdown steps to its CloseStack.
 type Cluster struct {
-	lifecycle.Stack
+	lifecycle.CloseStack
 	Options
 	Host *host.Host
 	// Config is the host's configuration. If Options has the same setting, the value in Options
@@ -75,7 +75,7 @@ type Cluster struct {
 // Open builds the data path and starts the local replica of the placement group. It does not wait
 // for other members.
 func Open(h *host.Host, opts Options) (*Cluster, error) {
-	c := &Cluster{Stack: lifecycle.Stack{Log: opts.Logger}, Options: opts, Host: h, Config: h.Config}
+	c := &Cluster{CloseStack: lifecycle.CloseStack{Log: opts.Logger}, Options: opts, Host: h, Config: h.Config}
 	for _, step := range []func() error{c.openPlacement, c.openAuth, c.openShards} {
 		if err := step(); err != nil {
 			c.Close()

@@ -14,8 +14,8 @@ import (
 )
 
 // Receiver returns the handlers that the mesh or tunnel calls for this cluster.
-func (c *Cluster) Receiver() tunnel.Receiver {
-	return tunnel.Receiver{Frame: c.receive, Returned: c.returned, Down: c.peerDown, Accepted: c.Router.PeerAccepted}
+func (c *Cluster) Receiver() tunnel.TunnelReceiver {
+	return tunnel.TunnelReceiver{Frame: c.receive, Returned: c.returned, Down: c.peerDown, Accepted: c.Router.PeerAccepted}
 }
 
 func (c *Cluster) send(to uint64, frame []byte) error {

@@ -73,7 +73,7 @@ func (c *Cluster) openShards() (err error) {
 	c.replicas.manager.Store(c.Manager)
 	c.OnClose(c.Host.OnCorruption(dir, c.Manager.ReportCorruption))
 	c.OnClose(func() { c.WithTimeout(stopTimeout, "stop the replicas", c.Manager.Close) })
-	c.Operations = operations.New(operations.Config{
+	c.Operations = operations.NewOperations(operations.OperationsConfig{
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
 		Alive: c.Alive, QueryReplica: c.replicaStatus, CheckCapacity: capacity.check, Logger: c.Log,

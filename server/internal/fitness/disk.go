@@ -54,7 +54,7 @@ type Disk struct {
 
 // Observe updates the disk's state from s, the cumulative histogram of Raft log write latencies.
 // Each call is one sample, covering the writes since the previous call.
-func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
+func (d *Disk) Observe(s histogram.HistogramSnapshot, now time.Time) {
 	if len(s.Bounds) == 0 {
 		return
 	}

@@ -162,14 +162,14 @@ func (a *txnAudit) note(s txnSteps) {
 
 func (a *txnAudit) notePart(p *kvdpb.Prepared) {
 	t := a.trace(p.Txn)
-	t.Record.Anchor, t.Record.Participants = p.Anchor, partlist.Spans(p)
+	t.Record.Anchor, t.Record.Participants = p.Anchor, partlist.PartSpans(p)
 	t.staged, t.First = p.Staged != nil, p.Staged.GetFirstRevision()
 }
 
 func (a *txnAudit) noteRecord(r *kvdpb.TxnRecord) {
 	t := a.trace(r.Txn)
 	t.Record.Revision, t.abortRecord = max(t.Record.Revision, r.Revision), t.abortRecord || r.Revision == 0
-	if participants := partlist.Spans(r); len(participants) > 0 {
+	if participants := partlist.PartSpans(r); len(participants) > 0 {
 		t.Record.Anchor, t.Record.Participants = r.Anchor, participants
 	}
 }

@@ -92,7 +92,7 @@ func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 }
 
 func packedList() []byte {
-	return partlist.Append(partlist.Append(nil, partlist.Participant{Key: []byte("a")}), partlist.Participant{Key: []byte("m")})
+	return partlist.AppendPart(partlist.AppendPart(nil, partlist.Participant{Key: []byte("a")}), partlist.Participant{Key: []byte("m")})
 }
 
 func TestStoredRecordWithPackedParticipantsRevealsPartlyCommittedTxn(t *testing.T) {

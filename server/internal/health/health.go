@@ -23,8 +23,8 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Sources are the other components that the status reports on.
-type Sources struct {
+// HealthSources are the other components that the status reports on.
+type HealthSources struct {
 	Storage *storage.Storage
 	Usage   *usage.Recorder
 	Backup  func() *kvdpb.ArchiverReport
@@ -40,13 +40,13 @@ type Sources struct {
 type Health struct {
 	*healthnode.Health
 	c        *cluster.Cluster
-	sources  Sources
+	sources  HealthSources
 	syncs    recentSyncs
 	failures replication.Failures
 }
 
-// Open creates the health checks. It must be called before the cluster starts.
-func Open(c *cluster.Cluster, s Sources) *Health {
+// OpenHealth creates the health checks. It must be called before the cluster starts.
+func OpenHealth(c *cluster.Cluster, s HealthSources) *Health {
 	h := &Health{c: c, sources: s}
 	h.Health = healthnode.NewHealth(healthnode.Cluster{
 		Member: c.Identity.Member, Number: c.Groups.Cluster, Config: c.Config, Log: c.Log,
@@ -146,7 +146,7 @@ type recentSyncs struct {
 
 // mostlyExceed reports whether at least half of the writes since the last call took longer than
 // limit. Without new writes, it returns the previous result.
-func (r *recentSyncs) mostlyExceed(s histogram.Snapshot, limit time.Duration) bool {
+func (r *recentSyncs) mostlyExceed(s histogram.HistogramSnapshot, limit time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(s.Bounds) > 0 && s.Count > r.writes {

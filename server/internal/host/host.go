@@ -34,7 +34,7 @@ const runsFile = "runs.json"
 // Host holds the resources that all clusters of a process share. Its exported fields do not change
 // after Open.
 type Host struct {
-	lifecycle.Stack
+	lifecycle.CloseStack
 	Config *config.Config
 	// Identity is this process's identity in the host cluster.
 	Identity    *joining.Identity
@@ -70,7 +70,7 @@ type Host struct {
 	residents residents
 	// tunnels delivers the peer traffic of the tenant members on this host. Listen sets it before
 	// the peer port accepts gRPC calls.
-	tunnels *tunnel.Set
+	tunnels *tunnel.Tunnels
 	status  status
 }
 

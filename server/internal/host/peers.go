@@ -71,7 +71,7 @@ func (h *Host) forcedFrom(incarnation uint64) bool {
 
 // Listen accepts peer connections. It passes the tenants' frames and calls to tunnels, and all
 // other frames to the host cluster. All gRPC services must be registered before.
-func (h *Host) Listen(hostCluster tunnel.Receiver, tunnels *tunnel.Set) error {
+func (h *Host) Listen(hostCluster tunnel.TunnelReceiver, tunnels *tunnel.Tunnels) error {
 	h.tunnels = tunnels
 	h.Mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) {
 		if peerframe.HandlerOf(frame) == peerframe.Tunnel {

@@ -42,7 +42,7 @@ const (
 // Monitor watches the running clusters of one host.
 type Monitor struct {
 	hostCluster *cluster.Cluster
-	// clusters is a set of *serving.Server.
+	// clusters is a set of *serving.Service.
 	clusters sync.Map
 	// handingOver is the set of clusters whose sequencer is being handed over.
 	handingOver sync.Map
@@ -52,11 +52,11 @@ type Monitor struct {
 	wg       sync.WaitGroup
 }
 
-// New returns a monitor without clusters.
-func New(hostCluster *cluster.Cluster) *Monitor { return &Monitor{hostCluster: hostCluster} }
+// NewMonitor returns a monitor without clusters.
+func NewMonitor(hostCluster *cluster.Cluster) *Monitor { return &Monitor{hostCluster: hostCluster} }
 
 // Add starts monitoring a running cluster. Monitoring ends when the cluster is closed.
-func (m *Monitor) Add(c *serving.Server) {
+func (m *Monitor) Add(c *serving.Service) {
 	m.clusters.Store(c, nil)
 	c.OnClose(func() { m.clusters.Delete(c) })
 }
@@ -72,9 +72,9 @@ func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Wait()
 }
 
-func (m *Monitor) all(yield func(*serving.Server) bool) {
+func (m *Monitor) all(yield func(*serving.Service) bool) {
 	for c := range m.clusters.Range {
-		if !yield(c.(*serving.Server)) {
+		if !yield(c.(*serving.Service)) {
 			return
 		}
 	}

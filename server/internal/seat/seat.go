@@ -30,10 +30,10 @@ import (
 // watchRingBytes limits the recent events that a tenant member keeps in memory for watches.
 const watchRingBytes = 2 << 20
 
-// Factory opens the tenant members (seats) of one host.
-type Factory struct {
+// TenantFactory opens the tenant members (seats) of one host.
+type TenantFactory struct {
 	HostCluster *cluster.Cluster
-	Tunnels     *tunnel.Set
+	Tunnels     *tunnel.Tunnels
 	Monitor     *monitor.Monitor
 	// Memory provides the memory budgets of the host's tenants.
 	Memory *memlimit.Pools
@@ -41,7 +41,7 @@ type Factory struct {
 
 // tenantMember implements tenantnode.Seat.
 type tenantMember struct {
-	*serving.Server
+	*serving.Service
 	background background
 	caughtUp   chan struct{}
 	// startAPI and stopAPI act only on their first call.
@@ -49,7 +49,7 @@ type tenantMember struct {
 }
 
 // Open implements tenantnode.Runtime.Open.
-func (f *Factory) Open(place tenantnode.Place) (tenantnode.Member, error) {
+func (f *TenantFactory) Open(place tenantnode.Place) (tenantnode.Member, error) {
 	s, err := f.open(place)
 	if err != nil {
 		return nil, markPermanent(err)
@@ -57,7 +57,7 @@ func (f *Factory) Open(place tenantnode.Place) (tenantnode.Member, error) {
 	return s, nil
 }
 
-func (f *Factory) open(place tenantnode.Place) (*tenantMember, error) {
+func (f *TenantFactory) open(place tenantnode.Place) (*tenantMember, error) {
 	h, t := f.HostCluster.Host, place.Record()
 	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
 	id, err := identify(place, raft)
@@ -88,7 +88,7 @@ func (f *Factory) open(place tenantnode.Place) (*tenantMember, error) {
 		memory.Close()
 		return nil, err
 	}
-	server, err := serving.Open(c, serving.Hosted{})
+	server, err := serving.OpenService(c, serving.Hosted{})
 	if err != nil {
 		c.Close()
 		memory.Close()
@@ -99,7 +99,7 @@ func (f *Factory) open(place tenantnode.Place) (*tenantMember, error) {
 	server.Start()
 	f.Monitor.Add(server)
 	return &tenantMember{
-		Server: server, caughtUp: make(chan struct{}),
+		Service: server, caughtUp: make(chan struct{}),
 		startAPI: sync.OnceFunc(func() { c.LogError("serve clients", server.API.Start()) }),
 		stopAPI:  sync.OnceFunc(func() { server.API.Stop(serving.ClientGrace(c.Config.ElectionTimeout)) }),
 	}, nil
@@ -213,7 +213,7 @@ func (s *tenantMember) Votes(replica uint64) bool {
 }
 
 // HandOver implements tenantnode.Seat.
-func (s *tenantMember) HandOver() { s.Server.HandOver(func() {}) }
+func (s *tenantMember) HandOver() { s.Service.HandOver(func() {}) }
 
 // Close implements tenantnode.Seat.
 func (s *tenantMember) Close() {

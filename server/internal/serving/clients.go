@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
-func (c *Server) openAPI(r role) (err error) {
+func (c *Service) openAPI(r role) (err error) {
 	flags, features := c.Config, c.features(r)
 	for _, f := range features {
 		c.periodic = append(c.periodic, f.Periodic...)
@@ -36,7 +36,7 @@ func (c *Server) openAPI(r role) (err error) {
 	return err
 }
 
-func (c *Server) metricSources() metrics.Sources {
+func (c *Service) metricSources() metrics.Sources {
 	return metrics.Sources{
 		Member: c.Identity.Member, Raft: c.Host.Raft.Stats, Stores: c.storage.EngineStats, Peers: c.Mesh.Peers,
 		Links: c.Router.Stats, Ranges: c.Router.Ranges, Watches: c.Hub.Stats, Leases: c.leaseStats, Limits: c.limits.Limiter().States,
@@ -49,10 +49,10 @@ func (c *Server) metricSources() metrics.Sources {
 }
 
 // leaseStats converts the lease manager's counters for package metrics.
-func (c *Server) leaseStats() metrics.LeaseStats {
+func (c *Service) leaseStats() metrics.LeaseStats {
 	s := c.Leases.Stats()
 	bounded := len(s.TTL) - 1
-	ttls := histogram.Snapshot{
+	ttls := histogram.HistogramSnapshot{
 		Count: s.TTL[bounded], Bounds: make([]time.Duration, bounded), Cumulative: s.TTL[:bounded],
 		// A few leases with the maximum TTL would overflow a Duration.
 		Sum: time.Duration(min(s.TTLSum, int64(math.MaxInt64/time.Second))) * time.Second,

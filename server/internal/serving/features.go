@@ -13,20 +13,20 @@ import (
 )
 
 // features lists all features of a cluster. Adding a feature adds one line here.
-func (c *Server) features(r role) []feature.Feature {
+func (c *Service) features(r role) []feature.Feature {
 	admit := &admission.Control{Auth: c.Auth, Limiter: c.limits.Limiter(), TenantLimit: r.tenancy.Limit, Guard: c.Space, Tenant: c.Admission}
 	return append(r.features,
 		c.Health.Feature(),
 		c.Events.Feature(),
 		c.storage.Feature(),
 		c.backups.Feature(),
-		shards.New(r.shards, c.Operations.Balancer().Run, c.measureTraffic),
-		diagnosticsservice.New(c.insight, c.Leases, c.Router.Tree, admit),
-		ratelimits.New(c.Operations, c.listLimits, c.limits.Run),
-		historyservice.New(historyservice.Reader{Router: c.Router, View: c.Placement.View}, admit),
+		shards.NewShardService(r.shards, c.Operations.Balancer().Run, c.measureTraffic),
+		diagnosticsservice.NewService(c.insight, c.Leases, c.Router.Tree, admit),
+		ratelimits.NewLimitService(c.Operations, c.listLimits, c.limits.Run),
+		historyservice.NewService(historyservice.Reader{Router: c.Router, View: c.Placement.View}, admit),
 		historyservice.NewUndo(c.Router, c.Leases, admit),
 		c.standby(r),
-		webconsole.New(c.Config.EnableConsole, c.Config.EnableGRPCGateway),
+		webconsole.NewConsoleService(c.Config.EnableConsole, c.Config.EnableGRPCGateway),
 		feature.Feature{Metrics: []prometheus.Collector{r.newCollector(c.metricSources())}},
 	)
 }

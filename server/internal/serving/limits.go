@@ -10,8 +10,8 @@ import (
 )
 
 // openLimits builds the component that divides the rate limits among the members.
-func (c *Server) openLimits() {
-	c.limits = limits.New(limits.Config{
+func (c *Service) openLimits() {
+	c.limits = limits.NewLimits(limits.LimitsConfig{
 		Member: c.Identity.Member, View: c.Placement.View, Sequencer: c.Placement.SequencerMember,
 		Conn: func(to uint64) grpc.ClientConnInterface { return c.Calls.To(to) },
 	})
@@ -20,6 +20,6 @@ func (c *Server) openLimits() {
 }
 
 // listLimits lists the cluster's rate limits, and for a tenant the limit that its hosts impose.
-func (c *Server) listLimits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
+func (c *Service) listLimits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
 	return c.insight.Limits(ctx, req, c.limits.Imposed())
 }

@@ -9,12 +9,12 @@ import (
 )
 
 // openMaintenance builds automatic compaction and the corruption checks.
-func (c *Server) openMaintenance() error {
+func (c *Service) openMaintenance() error {
 	period, revisions, err := c.Config.AutoCompaction()
 	if err != nil {
 		return err
 	}
-	c.compactor = compactor.New(compactor.Config{
+	c.compactor = compactor.NewCompactor(compactor.CompactorConfig{
 		Period: period, Revisions: revisions, Owner: c.Placement.Serving,
 		Current: func(ctx context.Context) (int64, error) {
 			g, err := c.Placement.Current(ctx)

@@ -28,7 +28,7 @@ type role struct {
 	membership       api.Membership
 	certificateNames func() bool
 	tenancy          api.Tenancy
-	shards           shards.Config
+	shards           shards.ShardServiceConfig
 	newCollector     func(metrics.Sources) *metrics.Collector
 	// hostAlarms is set only for a tenant, and the remaining fields only for the host cluster.
 	hostAlarms func() []*kvdpb.Alarm
@@ -44,7 +44,7 @@ func (p listedPlacement) Members() []*kvdpb.Member { return p.ListedMembers() }
 
 // hostOperations adds a check of the receiver's quota to an operator's moves.
 type hostOperations struct {
-	shards.Operations
+	shards.ShardOperations
 	c *cluster.Cluster
 }
 
@@ -52,7 +52,7 @@ func (o hostOperations) Move(ctx context.Context, shard, from, to uint64, wait b
 	if err := o.c.CheckQuota(ctx, shard, to); err != nil {
 		return 0, err
 	}
-	return o.Operations.Move(ctx, shard, from, to, wait)
+	return o.ShardOperations.Move(ctx, shard, from, to, wait)
 }
 
 // hostRole opens the client ports and returns the API configuration of the host cluster.
@@ -61,15 +61,15 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 	r = role{
 		cluster: listedPlacement{c.Placement}, membership: c.Membership, tls: hosted.TLS, newCollector: metrics.New,
 		certificateNames: func() bool { return c.ClientCertAuth && c.Placement.Auth().Enabled() },
-		shards: shards.Config{
+		shards: shards.ShardServiceConfig{
 			Router: c.Router, Cluster: listedPlacement{c.Placement}, Alive: c.Alive,
 			Operations: hostOperations{c.Operations, c}, SplitAt: c.Operations.Split,
 			Remove: c.Membership.RemoveMember, ForceRemove: c.Placement.ForceRemoveMember,
 		},
 		tenancy: api.Tenancy{Responses: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable, CheckRequest: tenants.CheckRequest},
 		features: []feature.Feature{
-			tenantservice.New(tenants.Admin),
-			members.New(c.Placement.CancelRemoval),
+			tenantservice.NewService(tenants.Admin),
+			members.NewMemberService(c.Placement.CancelRemoval),
 			hosted.Recovery,
 			{Metrics: []prometheus.Collector{tenants}},
 			diagnosticsservice.NewDebug(diagnosticsservice.DebugConfig{

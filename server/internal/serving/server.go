@@ -40,15 +40,15 @@ type Hosted struct {
 	Recovery feature.Feature
 }
 
-// Server is a cluster with its client API and operator features. Closing the cluster closes them.
-type Server struct {
+// Service is a cluster with its client API and operator features. Closing the cluster closes them.
+type Service struct {
 	*cluster.Cluster
 	*health.Health
 	API   *api.Server
 	Space *space.Guard
 
 	// tenant is nil for the host cluster.
-	tenant    *tenant
+	tenant    *tenantRole
 	storage   *storage.Storage
 	backups   *backups.Backups
 	compactor *compactor.Compactor
@@ -60,10 +60,10 @@ type Server struct {
 	periodic []feature.Loop
 }
 
-// Open builds the API and the features of a cluster that has not started. After an error, the
+// OpenService builds the API and the features of a cluster that has not started. After an error, the
 // caller closes the cluster.
-func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
-	c = &Server{Cluster: of}
+func OpenService(of *cluster.Cluster, hosted Hosted) (c *Service, err error) {
+	c = &Service{Cluster: of}
 	var r role
 	if of.Tenant != nil {
 		c.tenant = newTenant(of)
@@ -71,7 +71,7 @@ func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
 	} else if r, err = hostRole(of, hosted); err != nil {
 		return nil, err
 	}
-	if c.backups, err = backups.Open(of); err != nil {
+	if c.backups, err = backups.OpenBackups(of); err != nil {
 		return nil, err
 	}
 	c.storage = storage.Open(of, r.cluster)
@@ -81,7 +81,7 @@ func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
 	}
 	c.openLimits()
 	c.openInsight()
-	c.Health = health.Open(of, health.Sources{
+	c.Health = health.OpenHealth(of, health.HealthSources{
 		Storage: c.storage, Usage: c.usage, Backup: c.backups.Archiver.Describe, Tenants: hosted.Tenants, HostAlarms: r.hostAlarms,
 		Unchecked: c.integrity.Unchecked,
 	})
@@ -92,7 +92,7 @@ func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
 }
 
 // Start starts the cluster and the features that run before it is ready.
-func (c *Server) Start() {
+func (c *Service) Start() {
 	c.Cluster.Start()
 	c.GoAfterBarrier(func(context.Context) {
 		c.compactor.Start()
@@ -102,13 +102,13 @@ func (c *Server) Start() {
 
 // StartProbes starts the host cluster's disk space checks and metrics port. They start early,
 // because health probes may query a member that is not ready yet.
-func (c *Server) StartProbes() error {
+func (c *Service) StartProbes() error {
 	c.Space.Start()
 	return c.API.StartMetrics()
 }
 
 // Verify runs the initial corruption check, if it is enabled.
-func (c *Server) Verify(ctx context.Context) error {
+func (c *Service) Verify(ctx context.Context) error {
 	if c.Config.InitialCorruptCheck() {
 		if err := c.integrity.Verify(ctx); err != nil {
 			return fmt.Errorf("check this member's data: %w", err)
@@ -118,7 +118,7 @@ func (c *Server) Verify(ctx context.Context) error {
 }
 
 // Serve starts the client ports and the background loops of the host cluster.
-func (c *Server) Serve() error {
+func (c *Service) Serve() error {
 	if err := c.API.Start(); err != nil {
 		return fmt.Errorf("serve clients: %w", err)
 	}
@@ -129,7 +129,7 @@ func (c *Server) Serve() error {
 }
 
 // HandOver stops the client API, calls clientsGone, and transfers this member's work to the others.
-func (c *Server) HandOver(clientsGone func()) {
+func (c *Service) HandOver(clientsGone func()) {
 	c.Cluster.HandOver(func() {
 		c.API.Stop(ClientGrace(c.Config.ElectionTimeout))
 		clientsGone()

@@ -19,7 +19,7 @@ import (
 const caughtUpTimeout = 2 * time.Second
 
 // standby returns the feature that lets this cluster be the destination of a migration.
-func (c *Server) standby(r role) feature.Feature {
+func (c *Service) standby(r role) feature.Feature {
 	service := migratenode.New(migratenode.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, CheckSpace: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
@@ -31,7 +31,7 @@ func (c *Server) standby(r role) feature.Feature {
 		BcryptCost: int(c.Config.BcryptCost), StreamRange: c.Router.RangeStream,
 		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
-	f := migrateservice.New(standbyService{service, c})
+	f := migrateservice.NewService(standbyService{service, c})
 	f.Methods = append(f.Methods, migrateservice.RestoreMethods(&migratenode.Restorer{
 		Standby: service, Send: c.Router.SendHistory, Leases: c.Leases.List,
 	})...)
@@ -43,7 +43,7 @@ func (c *Server) standby(r role) feature.Feature {
 // capabilities for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
 	*migratenode.Service
-	server *Server
+	server *Service
 }
 
 // Status implements kvdpb.StandbyAdminServer.
@@ -61,7 +61,7 @@ func (s standbyService) Status(ctx context.Context, req *kvdpb.StandbyStatusRequ
 
 // allCaughtUp waits until all members have applied the cluster state. Members that do not respond
 // in time apply it later.
-func (c *Server) allCaughtUp(ctx context.Context) {
+func (c *Service) allCaughtUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, caughtUpTimeout)
 	defer cancel()
 	if err := c.Placement.AllCaughtUp(ctx); err != nil {

@@ -19,8 +19,8 @@ import (
 // it.
 const imposedLimit = "tenant"
 
-// tenant holds the state with which a Server enforces the limits of a tenant.
-type tenant struct {
+// tenantRole holds the state with which a Service enforces the limits of a tenant.
+type tenantRole struct {
 	*cluster.Cluster
 	// splitting is a semaphore that serializes shard splits. It is held from the check of the
 	// tenant's shard limit until the split is done.
@@ -35,14 +35,14 @@ type tenant struct {
 	}
 }
 
-func newTenant(c *cluster.Cluster) *tenant {
-	t := &tenant{Cluster: c, splitting: make(chan struct{}, 1), authMemory: c.Memory.Sessions.Hold()}
+func newTenant(c *cluster.Cluster) *tenantRole {
+	t := &tenantRole{Cluster: c, splitting: make(chan struct{}, 1), authMemory: c.Memory.Sessions.Hold()}
 	c.OnClose(t.authMemory.Release)
 	return t
 }
 
 // ApplyLimits applies the quota and the rate limit in a tenant's record.
-func (c *Server) ApplyLimits() {
+func (c *Service) ApplyLimits() {
 	applied := &c.tenant.applied
 	applied.Lock()
 	defer applied.Unlock()
@@ -58,12 +58,12 @@ func (c *Server) ApplyLimits() {
 }
 
 // TenantLoops returns the background loops of a tenant, which run only while it is active.
-func (c *Server) TenantLoops() []func(context.Context) { return c.periodic }
+func (c *Service) TenantLoops() []func(context.Context) { return c.periodic }
 
 // TenantTick records the progress of a tenant's pending shard operations, and a loss of quorum. It
 // reports whether the tenant needs its background loops even without writes: to merge idle shards,
 // to clear alarms, or to continue a backup.
-func (c *Server) TenantTick() (needsLoops bool) {
+func (c *Service) TenantTick() (needsLoops bool) {
 	c.API.CheckQuorum() // a tenant member starts its API only for its first client
 	v := c.Placement.View()
 	c.SampleOperations(v)
@@ -71,7 +71,7 @@ func (c *Server) TenantTick() (needsLoops bool) {
 }
 
 // Report implements tenantnode.Seat.
-func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
+func (c *Service) Report(r *kvdpb.SeatReport, brief bool) {
 	if err := c.Safety.Ready(); err != nil {
 		r.Lacks = err.Error()
 	}

@@ -24,12 +24,12 @@ import (
 // user can do anything that affects only the tenant, but cannot exceed the tenant's limits, reach
 // the hosts' files, or keep a host from stopping. A tenant learns only the names and zones of its
 // hosts.
-func (s *tenant) role() role {
+func (s *tenantRole) role() role {
 	view, name := tenantPlacement{s.Placement, s}, func() string { return s.Tenant().Name }
 	r := role{
 		cluster: view, membership: fixedMembers{}, hostAlarms: s.hostAlarms, newCollector: metrics.NewOfTenant,
 		certificateNames: func() bool { return len(s.Tenant().ClientCa) > 0 && s.Placement.Auth().Enabled() },
-		shards: shards.Config{
+		shards: shards.ShardServiceConfig{
 			Router: s.Router, Cluster: view, Alive: s.Alive,
 			Operations: tenantOperations{s.Operations}, SplitAt: s.split, Remove: fixedMembers{}.RemoveMember,
 		},
@@ -56,7 +56,7 @@ func (s *tenant) role() role {
 	return r
 }
 
-func (s *tenant) admitWatch() error {
+func (s *tenantRole) admitWatch() error {
 	if limit := s.Tenant().Limits.GetWatches(); limit != 0 && uint64(s.Hub.Stats().Watchers) >= limit {
 		s.refusedWatches.Add(1)
 		return fmt.Errorf("kvd: too many watches: the tenant has reached its limit --watches of %d on this member", limit)
@@ -84,7 +84,7 @@ func measureAuth(users *kvdpb.AuthState) (bytes int, memory int64) {
 
 // chargeAuth charges the current size of the tenant's users and roles to its memory budget, and
 // returns their encoded size.
-func (s *tenant) chargeAuth() int {
+func (s *tenantRole) chargeAuth() int {
 	bytes, memory := measureAuth(s.Placement.Auth().Proto())
 	s.authMemory.Set(memory)
 	return bytes
@@ -94,7 +94,7 @@ func (s *tenant) chargeAuth() int {
 // is used up.
 const smallAuthBytes = 64 << 10
 
-func (s *tenant) admitAuth() error {
+func (s *tenantRole) admitAuth() error {
 	bytes := s.chargeAuth()
 	if bytes > smallAuthBytes {
 		if err := s.Memory.Sessions.Charge(0, memlimit.ForState); err != nil {
@@ -109,7 +109,7 @@ func (s *tenant) admitAuth() error {
 }
 
 // admitUsers returns an error unless the tenant may replace its users and roles with imported ones.
-func (s *tenant) admitUsers(users *kvdpb.AuthState) error {
+func (s *tenantRole) admitUsers(users *kvdpb.AuthState) error {
 	bytes, memory := measureAuth(users)
 	if bytes > maxAuthBytes {
 		return status.Errorf(codes.FailedPrecondition,
@@ -124,7 +124,7 @@ func (s *tenant) admitUsers(users *kvdpb.AuthState) error {
 }
 
 // split splits a shard at key, unless the tenant has reached its limit on the number of shards.
-func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
+func (s *tenantRole) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	select {
 	case s.splitting <- struct{}{}:
 		defer func() { <-s.splitting }()
@@ -142,7 +142,7 @@ func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 // alarms, so that a host's alarm does not have to be written to the Raft log of every tenant.
 type tenantPlacement struct {
 	*placement.Node
-	s *tenant
+	s *tenantRole
 }
 
 func (p tenantPlacement) ActiveAlarms() []*kvdpb.Alarm {
@@ -161,7 +161,7 @@ func (p tenantPlacement) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCaus
 }
 
 // hostAlarms returns the disk alarms of the tenant's hosts as alarms of the tenant's members.
-func (s *tenant) hostAlarms() (all []*kvdpb.Alarm) {
+func (s *tenantRole) hostAlarms() (all []*kvdpb.Alarm) {
 	for _, a := range s.HostCluster.ActiveAlarms() {
 		if member, tenantMember := clusterstate.TenantMemberOn(s.Tenant(), a.Member); tenantMember != nil && a.Cause == kvdpb.Alarm_DISK {
 			all = append(all, &kvdpb.Alarm{Member: member, Type: a.Type, Cause: a.Cause})
@@ -194,7 +194,7 @@ func (fixedMembers) PromoteMember(context.Context, uint64) ([]*kvdpb.Member, err
 
 // tenantOperations wraps a tenant's shard operations. Only administrators of the host cluster may run
 // the operations that remove a replica or change how the tenant uses its hosts.
-type tenantOperations struct{ shards.Operations }
+type tenantOperations struct{ shards.ShardOperations }
 
 func requireAdministrator(ctx context.Context, what string) error {
 	if remote.IsAdministrator(ctx) {
@@ -207,20 +207,20 @@ func (o tenantOperations) Move(ctx context.Context, shard, from, to uint64, wait
 	if err := requireAdministrator(ctx, "move a replica"); err != nil {
 		return 0, err
 	}
-	return o.Operations.Move(ctx, shard, from, to, wait)
+	return o.ShardOperations.Move(ctx, shard, from, to, wait)
 }
 
 func (o tenantOperations) Rebuild(ctx context.Context, shard, member uint64, wait bool) (rebuilt, replica uint64, err error) {
 	if err := requireAdministrator(ctx, "rebuild a replica"); err != nil {
 		return 0, 0, err
 	}
-	return o.Operations.Rebuild(ctx, shard, member, wait)
+	return o.ShardOperations.Rebuild(ctx, shard, member, wait)
 }
 
 // Settings returns the tenant's settings. It hides the backup target from the tenant's own users,
 // because the target is a path or bucket that belongs to the hosts.
 func (o tenantOperations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
-	all, err := o.Operations.Settings(ctx)
+	all, err := o.ShardOperations.Settings(ctx)
 	for i, one := range all {
 		if one.Name == "backup-target" && one.Value != "" && !remote.IsAdministrator(ctx) {
 			all[i].Value = remote.HiddenFromTenants
@@ -243,5 +243,5 @@ func (o tenantOperations) ChangeSetting(ctx context.Context, name, value string,
 			return clusterstate.Setting{}, err
 		}
 	}
-	return o.Operations.ChangeSetting(ctx, name, value, reset)
+	return o.ShardOperations.ChangeSetting(ctx, name, value, reset)
 }

@@ -39,7 +39,7 @@ func (t *Tunnel) RegisterService(desc *grpc.ServiceDesc, service any) {
 
 // Serve handles a gRPC call for which the mesh has no service. It dispatches the call to the tenant
 // member whose ID is in the prefix of the method name.
-func (s *Set) Serve(stream grpc.ServerStream) error {
+func (s *Tunnels) Serve(stream grpc.ServerStream) error {
 	full, _ := grpc.MethodFromServerStream(stream)
 	unknown := status.Errorf(codes.Unimplemented, "unknown method %q", full)
 	digits, method, _ := strings.Cut(strings.TrimPrefix(full, methodPrefix), "/")

@@ -31,17 +31,17 @@ const (
 	dialTimeout = time.Second
 )
 
-// Receiver holds a tenant member's callbacks for incoming frames and connection events. The tunnel
+// TunnelReceiver holds a tenant member's callbacks for incoming frames and connection events. The tunnel
 // calls them in the same way as the mesh calls its own callbacks.
-type Receiver struct {
+type TunnelReceiver struct {
 	Frame          func(from uint64, frame []byte)
 	Down, Accepted func(member uint64, ch peer.Channel)
 	// Returned is called with the start of a frame that could not be delivered to member.
 	Returned func(member uint64, head []byte)
 }
 
-// Set holds all tunnels of a host.
-type Set struct {
+// Tunnels holds all tunnels of a host.
+type Tunnels struct {
 	mesh *peer.Mesh
 	// missed is called when a frame arrives for a tenant member that is not running on this host.
 	missed func(member uint64)
@@ -52,11 +52,11 @@ type Set struct {
 	opening sync.Mutex
 }
 
-// NewSet returns an empty Set. The caller must pass the mesh's tunnel frames to Set.Receive, and
-// gRPC calls for unknown services to Set.Serve. The function missed is called when a frame arrives
+// NewTunnels returns an empty Tunnels. The caller must pass the mesh's tunnel frames to Tunnels.Receive, and
+// gRPC calls for unknown services to Tunnels.Serve. The function missed is called when a frame arrives
 // for a tenant member that is not running on this host. It must not block.
-func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
-	s := &Set{mesh: mesh, missed: missed}
+func NewTunnels(mesh *peer.Mesh, missed func(member uint64)) *Tunnels {
+	s := &Tunnels{mesh: mesh, missed: missed}
 	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
 		s.each(host, func(t *Tunnel, member uint64) {
 			t.forgetAbsence(member) // the frame that showed the member to be back may have been lost
@@ -70,7 +70,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 }
 
 // each calls use for every tunnel whose tenant has a member on host, with that member's ID.
-func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
+func (s *Tunnels) each(host uint64, use func(t *Tunnel, member uint64)) {
 	for self := range s.open.Range {
 		s.with(self.(uint64), func(t *Tunnel) {
 			if member, tenantMember := clusterstate.TenantMemberOn(t.record(), host); tenantMember != nil {
@@ -82,7 +82,7 @@ func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
 
 // with passes a tenant member's tunnel to the function use. The tunnel cannot be closed while use
 // runs. with returns false if the member has no open tunnel.
-func (s *Set) with(member uint64, use func(*Tunnel)) bool {
+func (s *Tunnels) with(member uint64, use func(*Tunnel)) bool {
 	found, ok := s.open.Load(member)
 	if !ok {
 		return false
@@ -97,7 +97,7 @@ func (s *Set) with(member uint64, use func(*Tunnel)) bool {
 }
 
 // Receive handles a frame of kind peerframe.TunnelEnvelope.
-func (s *Set) Receive(host uint64, frame []byte) {
+func (s *Tunnels) Receive(host uint64, frame []byte) {
 	if len(frame) < headerBytes {
 		return
 	}
@@ -129,13 +129,13 @@ func (s *Set) Receive(host uint64, frame []byte) {
 //
 // The wait also delays the frames that arrive from that host meanwhile. That is acceptable: they
 // stay in order, and no response to them could be sent without the outgoing connection.
-func (s *Set) awaitOutgoingConn(host uint64) {
+func (s *Tunnels) awaitOutgoingConn(host uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
 	_ = s.mesh.WaitConnected(ctx, host, peer.ChannelRequest) // on failure, the sender times out
 }
 
-func (s *Set) sendNotRunning(host, from, to uint64) {
+func (s *Tunnels) sendNotRunning(host, from, to uint64) {
 	// Ignore the error: the other host detects a broken connection on its own.
 	_ = s.mesh.Send(host, peer.ChannelRequest, wrap(from, to, nil))
 }
@@ -158,10 +158,10 @@ const maxKeptEnvelope = 2 << 20
 // Tunnel gives one tenant member the same interface as the peer mesh. The member IDs in its methods
 // are those of the tenant, not those of the hosts.
 type Tunnel struct {
-	set    *Set
+	set    *Tunnels
 	self   uint64
 	record func() *kvdpb.Tenant
-	to     Receiver
+	to     TunnelReceiver
 	// methods maps full gRPC method names to their handlers.
 	methods map[string]func(grpc.ServerStream) error
 	// conns maps members to their *grpc.ClientConn.
@@ -181,7 +181,7 @@ type Tunnel struct {
 
 // New returns the tunnel of tenant member self. The tunnel can send immediately, and receives after
 // Listen. record returns the tenant's newest record.
-func (s *Set) New(self uint64, record func() *kvdpb.Tenant) *Tunnel {
+func (s *Tunnels) New(self uint64, record func() *kvdpb.Tenant) *Tunnel {
 	t := &Tunnel{set: s, self: self, record: record, methods: map[string]func(grpc.ServerStream) error{}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
@@ -189,7 +189,7 @@ func (s *Set) New(self uint64, record func() *kvdpb.Tenant) *Tunnel {
 
 // Listen starts delivering frames and gRPC calls to the tenant member. Register the member's
 // services first.
-func (t *Tunnel) Listen(to Receiver) {
+func (t *Tunnel) Listen(to TunnelReceiver) {
 	t.set.opening.Lock()
 	defer t.set.opening.Unlock()
 	t.to = to

@@ -22,9 +22,9 @@ func record() *kvdpb.Tenant {
 
 // twoHosts returns the tunnel sets of two hosts. The second host has just started and has not yet
 // dialed the first. If deaf is not nil, both hosts drop the frames for which it returns true.
-func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
+func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Tunnels) {
 	var ports [2]net.Listener
-	var sets [2]*Set
+	var sets [2]*Tunnels
 	for i := range ports {
 		var err error
 		ports[i], err = net.Listen("tcp", "127.0.0.1:0")
@@ -37,7 +37,7 @@ func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 		})
 		require.NoError(t, err)
 		t.Cleanup(mesh.Close)
-		set := NewSet(mesh, func(uint64) {})
+		set := NewTunnels(mesh, func(uint64) {})
 		mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) {
 			if deaf == nil || !deaf(frame) {
 				set.Receive(from, frame)
@@ -54,9 +54,9 @@ func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 
 // tenantMemberOn opens a tunnel for the given tenant member. The returned function waits for the next event
 // that the member receives, and describes the event as text.
-func tenantMemberOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
+func tenantMemberOn(t *testing.T, set *Tunnels, member uint64) (*Tunnel, func() string) {
 	heard, way := make(chan string, 16), set.New(member, record)
-	way.Listen(Receiver{
+	way.Listen(TunnelReceiver{
 		Frame:    func(from uint64, frame []byte) { heard <- fmt.Sprintf("%d says %s", from, frame) },
 		Returned: func(to uint64, head []byte) { heard <- fmt.Sprintf("%d never got %s", to, head) },
 		Down:     func(member uint64, _ peer.Channel) { heard <- fmt.Sprintf("%d is down", member) },

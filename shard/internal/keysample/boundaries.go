@@ -29,15 +29,15 @@ const (
 	crossing = "its transactions or range requests would span both parts"
 )
 
-// Boundary is a possible split key. Share is the part of the requests below it.
-type Boundary struct {
+// SplitBoundary is a possible split key. Share is the part of the requests below it.
+type SplitBoundary struct {
 	Key   []byte
 	Share float64
 }
 
 // Boundaries returns the keys that divide a span's requests, in ascending order, or else the reason
 // why there are none. Both results are empty if the sample is too small.
-func (s *Sample) Boundaries(span keyspace.Span) (found []Boundary, obstacle string) {
+func (s *KeySample) Boundaries(span keyspace.Span) (found []SplitBoundary, obstacle string) {
 	requests := s.within(span)
 	if len(requests) < minRequests {
 		return nil, ""
@@ -59,7 +59,7 @@ func (s *Sample) Boundaries(span keyspace.Span) (found []Boundary, obstacle stri
 		if order[below-1] < len(order)/2 {
 			lead += 2
 		}
-		b := Boundary{requests[order[below]].first, float64(below) / n}
+		b := SplitBoundary{requests[order[below]].first, float64(below) / n}
 		switch {
 		case bytes.Equal(b.Key, requests[order[below-1]].first) || min(b.Share, 1-b.Share) < minShare:
 		case len(found) > 0 && b.Share-found[len(found)-1].Share < resolution:
@@ -94,7 +94,7 @@ func crossed(ranges []request, key []byte, n float64) bool {
 
 // Median returns the key that comes closest to halving a span's requests. It returns nil if there
 // are too few, or if one side would have less than a quarter of them.
-func (s *Sample) Median(span keyspace.Span) (key []byte) {
+func (s *KeySample) Median(span keyspace.Span) (key []byte) {
 	requests := s.within(span)
 	if len(requests) < minRequests/2 {
 		return nil

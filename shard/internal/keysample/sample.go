@@ -26,8 +26,8 @@ type request struct {
 	write      bool
 }
 
-// Sample holds recent requests. The zero value is ready to use, and a nil Sample ignores requests.
-type Sample struct {
+// KeySample holds recent requests. The zero value is ready to use, and a nil KeySample ignores requests.
+type KeySample struct {
 	stride atomic.Int64
 
 	mu struct {
@@ -40,7 +40,7 @@ type Sample struct {
 }
 
 // Add offers a request to the sample.
-func (s *Sample) Add(spans []keyspace.Span, write bool) {
+func (s *KeySample) Add(spans []keyspace.Span, write bool) {
 	if s == nil || len(spans) == 0 {
 		return
 	}
@@ -53,7 +53,7 @@ func (s *Sample) Add(spans []keyspace.Span, write bool) {
 	}
 }
 
-func (s *Sample) take(spans []keyspace.Span, write bool) {
+func (s *KeySample) take(spans []keyspace.Span, write bool) {
 	all := spans[0]
 	for _, span := range spans[1:] {
 		if bytes.Compare(span.Start, all.Start) < 0 {
@@ -81,7 +81,7 @@ func prefix(key []byte, n int) []byte { return bytes.Clone(key[:min(len(key), n)
 
 // Adapt sets the sampling rate so that the sample covers the last three intervals between calls.
 // total is a cumulative count of the requests.
-func (s *Sample) Adapt(total int64) {
+func (s *KeySample) Adapt(total int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.total > 0 {
@@ -91,7 +91,7 @@ func (s *Sample) Adapt(total int64) {
 }
 
 // within returns the sampled requests that start in a span, oldest first.
-func (s *Sample) within(span keyspace.Span) []request {
+func (s *KeySample) within(span keyspace.Span) []request {
 	s.mu.Lock()
 	all := slices.Concat(s.mu.ring[s.mu.next:], s.mu.ring[:s.mu.next])
 	s.mu.Unlock()

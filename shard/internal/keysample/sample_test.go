@@ -20,8 +20,8 @@ func keys(numbers ...int) (spans []keyspace.Span) {
 // scatter maps consecutive numbers evenly to 0..999.
 func scatter(i int) int { return i * 619 % 1000 }
 
-func filled(write bool, request func(i int) []keyspace.Span) *Sample {
-	s := &Sample{}
+func filled(write bool, request func(i int) []keyspace.Span) *KeySample {
+	s := &KeySample{}
 	for i := range 2*capacity + 100 {
 		s.take(request(i), write)
 	}
@@ -36,7 +36,7 @@ func TestBoundariesExistOnlyWhereASplitHelps(t *testing.T) {
 		return keys(scatter(i))
 	}
 	for name, c := range map[string]struct {
-		sample   *Sample
+		sample   *KeySample
 		obstacle string
 	}{
 		"uniform":            {filled(true, func(i int) []keyspace.Span { return keys(scatter(i)) }), ""},
@@ -59,7 +59,7 @@ func TestBoundariesReportTheShareBelowThem(t *testing.T) {
 	s := filled(false, func(i int) []keyspace.Span { return keys(scatter(i)) })
 	found, _ := s.Boundaries(keyspace.Users())
 	require.Greater(t, len(found), 20)
-	for _, b := range append(found, Boundary{s.Median(keyspace.Users()), 0.5}) {
+	for _, b := range append(found, SplitBoundary{s.Median(keyspace.Users()), 0.5}) {
 		near := keys(int(1000*b.Share)-20, int(1000*b.Share)+20)
 		require.True(t, keyspace.Span{Start: near[0].Start, End: near[1].Start}.Contains(b.Key), "%q at %v", b.Key, b.Share)
 	}
@@ -76,7 +76,7 @@ func TestMedianNeedsAQuarterOfTheRequestsOnEachSide(t *testing.T) {
 }
 
 func TestSampleIsBoundedAndFollowsTheRequestRate(t *testing.T) {
-	s := &Sample{}
+	s := &KeySample{}
 	s.Adapt(1e9)
 	s.Adapt(1e9 + 1000*perInterval)
 	require.EqualValues(t, 1000, s.stride.Load())

@@ -15,8 +15,8 @@ type Wait struct {
 	stop func() bool
 }
 
-// Waiter resumes a request that was queued. Exactly one of its methods is called for each wait.
-type Waiter interface {
+// TimedWaiter resumes a request that was queued. Exactly one of its methods is called for each wait.
+type TimedWaiter interface {
 	// Latched must call [Wait.End] before it uses the request's state.
 	latch.Waiter
 	// LatchWaitCanceled ends a request whose context ended during the wait. The request holds no
@@ -26,7 +26,7 @@ type Waiter interface {
 
 // Acquire requests latches. If it returns latch.Queued, another goroutine will resume the request,
 // and the caller must not use the request again.
-func (w *Wait) Acquire(ctx context.Context, m *latch.Manager, g *latch.Guard, latches []latch.Latch, waiter Waiter) latch.Status {
+func (w *Wait) Acquire(ctx context.Context, m *latch.Manager, g *latch.Guard, latches []latch.Latch, waiter TimedWaiter) latch.Status {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	status := m.Acquire(g, latches, waiter)

@@ -8,12 +8,12 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Set is a union of spans. Its elements are sorted and not empty, and they neither overlap nor
+// SpanSet is a union of spans. Its elements are sorted and not empty, and they neither overlap nor
 // touch.
-type Set []keyspace.Span
+type SpanSet []keyspace.Span
 
-// New returns the union of spans. It reuses the slice, and the result aliases the keys.
-func New(spans []keyspace.Span) Set {
+// NewSpanSet returns the union of spans. It reuses the slice, and the result aliases the keys.
+func NewSpanSet(spans []keyspace.Span) SpanSet {
 	spans = slices.DeleteFunc(spans, keyspace.Span.Empty)
 	slices.SortFunc(spans, func(a, b keyspace.Span) int { return bytes.Compare(a.Start, b.Start) })
 	set := spans[:0]
@@ -30,7 +30,7 @@ func New(spans []keyspace.Span) Set {
 }
 
 // from returns the first span that ends after key, or the empty span.
-func (s Set) from(key []byte) keyspace.Span {
+func (s SpanSet) from(key []byte) keyspace.Span {
 	i := sort.Search(len(s), func(i int) bool { return bytes.Compare(key, s[i].End) < 0 })
 	if i == len(s) {
 		return keyspace.Span{}
@@ -39,13 +39,13 @@ func (s Set) from(key []byte) keyspace.Span {
 }
 
 // Contains reports whether key is in the set.
-func (s Set) Contains(key []byte) bool { return s.from(key).Contains(key) }
+func (s SpanSet) Contains(key []byte) bool { return s.from(key).Contains(key) }
 
 // ContainsSpan reports whether every key of span is in the set.
-func (s Set) ContainsSpan(span keyspace.Span) bool { return s.from(span.Start).ContainsSpan(span) }
+func (s SpanSet) ContainsSpan(span keyspace.Span) bool { return s.from(span.Start).ContainsSpan(span) }
 
 // Overlaps reports whether some key of span is in the set.
-func (s Set) Overlaps(span keyspace.Span) bool { return s.from(span.Start).Overlaps(span) }
+func (s SpanSet) Overlaps(span keyspace.Span) bool { return s.from(span.Start).Overlaps(span) }
 
 // Hull returns the smallest span that contains all of spans.
 func Hull(spans []keyspace.Span) (hull keyspace.Span) {

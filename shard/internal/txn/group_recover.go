@@ -50,10 +50,10 @@ const maxMutualRecovery = 65
 // settleDelay returns how long a shard waits before it sends a recorded outcome to all
 // participants. The shards of a very wide transaction take turns.
 func settleDelay(r *kvdpb.TxnRecord) time.Duration {
-	if partlist.Len(r) <= maxMutualRecovery {
+	if partlist.CountParts(r) <= maxMutualRecovery {
 		return settleAfter
 	}
-	position := slices.IndexFunc(partlist.Spans(r), func(p *kvdpb.KeySpan) bool { return bytes.Equal(p.Start, r.Anchor) })
+	position := slices.IndexFunc(partlist.PartSpans(r), func(p *kvdpb.KeySpan) bool { return bytes.Equal(p.Start, r.Anchor) })
 	return settleAfter + time.Duration(position+1)*recoverInterval
 }
 
@@ -68,7 +68,7 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	all := partlist.OfPart(own)
+	all := partlist.ListOfPart(own)
 	answers, asked := make(chan answer, len(all)), 0
 	others := all
 	if len(others) > maxMutualRecovery && !bytes.Equal(others[0].Key, own.Anchor) {

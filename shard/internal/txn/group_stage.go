@@ -73,7 +73,7 @@ func (p *part) buildPrepared(s *kvdpb.PartStage) error {
 	case w.GetFirstRevision() <= p.group.reply.Floor || w.LastRevision < w.FirstRevision ||
 		len(txns) > 0 && (txns[0].Revision < w.FirstRevision || txns[len(txns)-1].Revision > w.LastRevision):
 		return errors.New("its revisions are out of order")
-	case !partlist.Contains(s, s.Anchor):
+	case !partlist.ContainsPart(s, s.Anchor):
 		return errors.New("its list of participants is malformed or does not include this shard")
 	case bulk && !w.DeliverWithDecision:
 		return errors.New("it has a bulk delete, whose events must wait for the decision")

@@ -74,7 +74,7 @@ func (p *part) acquire() {
 	}
 }
 
-// LatchWaitCanceled implements latchwait.Waiter.
+// LatchWaitCanceled implements latchwait.TimedWaiter.
 func (p *part) LatchWaitCanceled(err error) { p.refuse(err) }
 
 // add inserts a new transaction into the table. It returns false if this replica's ownership has

@@ -122,7 +122,7 @@ func (x *Table) recoverOnce() (asked bool) {
 	}
 	for _, r := range records {
 		g.Go(func() error {
-			unpacked := &kvdpb.TxnRecord{Txn: r.Txn, Anchor: r.Anchor, Revision: r.Revision, Participants: partlist.Spans(r)}
+			unpacked := &kvdpb.TxnRecord{Txn: r.Txn, Anchor: r.Anchor, Revision: r.Revision, Participants: partlist.PartSpans(r)}
 			if err := x.env.Resolver.Settle(ctx, unpacked); err != nil {
 				x.env.Log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
 				return nil

@@ -26,7 +26,7 @@ type StagedWrites struct {
 	txns []command.Txn
 	// bulk is set if there is a bulk delete. The group then keeps its latches, and keys is empty.
 	bulk bool
-	keys overlay.Writes
+	keys overlay.OverlayWrites
 	// applied is closed when the decision is applied.
 	applied chan struct{}
 }
@@ -40,7 +40,7 @@ func newStagedWrites(txns []command.Txn, bulk bool) *StagedWrites {
 }
 
 // Keys returns the newest state of the keys that the group changes.
-func (w *StagedWrites) Keys() *overlay.Writes { return &w.keys }
+func (w *StagedWrites) Keys() *overlay.OverlayWrites { return &w.keys }
 
 // Unapplied returns the committed writes that are not in the store yet, or nil.
 func (x *Table) Unapplied() *StagedWrites { return x.unapplied.Load() }

@@ -24,8 +24,8 @@ are then lost, including tenants. To keep the writes, restore a snapshot with et
 
 const walDirHelp = "the member's --wal-dir; needed only if the data directory or the log was copied or moved"
 
-// NewCommand returns the command kvctl adopt.
-func NewCommand() *cobra.Command {
+// NewAdoptCommand returns the command kvctl adopt.
+func NewAdoptCommand() *cobra.Command {
 	cmd := cli.RejectUnknownSubcommands(&cobra.Command{
 		Use:     "adopt <subcommand>",
 		Short:   "Finishes or undoes the conversion of an etcd member by kvd --adopt-etcd",

@@ -109,7 +109,7 @@ func readRecipients(keys []string) (*seal.Recipients, error) {
 			return nil, nil
 		case strings.HasPrefix(key, "age1"), strings.HasPrefix(key, "ssh-"), strings.HasPrefix(strings.ToUpper(key), "AGE-"):
 		default:
-			text, err := seal.ReadText(key)
+			text, err := seal.ReadKeyText(key)
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil, fmt.Errorf("%.40q is neither a public key (age1... or ssh-...) nor a file", key)
 			}

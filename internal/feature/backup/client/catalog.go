@@ -42,7 +42,7 @@ type Backup struct {
 	chosen bool
 	// tree holds all timelines with the backup's ID, including those that are not selected. If
 	// unlisted is set, only the chosen timeline could be listed.
-	tree     *timelines.Tree
+	tree     *timelines.TimelineTree
 	unlisted error
 	// conflict lists the timelines between which the operator has yet to choose. They ran at the
 	// same time, unless branched is set.
@@ -95,7 +95,7 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 		b.inheritConflict(ctx, host)
 	}
 	if where.Bucket != "" {
-		shared, err := heartbeats.Read(ctx, host, b.ID())
+		shared, err := heartbeats.ReadSharedHeartbeats(ctx, host, b.ID())
 		if err != nil {
 			return nil, err
 		}

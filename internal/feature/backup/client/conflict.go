@@ -24,7 +24,7 @@ var ErrBranched = errors.New("the backup has branched")
 
 // newestFirst returns the timelines that hold data, in reverse order.
 func newestFirst(lines []*archive.Catalog) []*archive.Catalog {
-	lines = slices.DeleteFunc(slices.Clone(lines), timelines.Empty)
+	lines = slices.DeleteFunc(slices.Clone(lines), timelines.TimelineEmpty)
 	slices.Reverse(lines)
 	return lines
 }
@@ -32,7 +32,7 @@ func newestFirst(lines []*archive.Catalog) []*archive.Catalog {
 // selectTimelines makes b read the named one of a cluster's timelines, or the default ones if name is
 // empty.
 func (b *Backup) selectTimelines(all []*archive.Catalog, name string) {
-	if b.tree, b.chosen = timelines.New(all), name != ""; b.chosen {
+	if b.tree, b.chosen = timelines.NewTimelineTree(all), name != ""; b.chosen {
 		b.Timelines = slices.DeleteFunc(newestFirst(all), func(c *archive.Catalog) bool { return c.Timeline.String() != name })
 	} else {
 		b.Timelines, b.conflict = newestFirst(b.tree.Default()), b.tree.Conflict()
@@ -67,7 +67,7 @@ func (b *Backup) inheritConflict(ctx context.Context, host store.Store) {
 	if err != nil {
 		return
 	}
-	tree := timelines.New(lines)
+	tree := timelines.NewTimelineTree(lines)
 	b.inheritTwins(tree)
 	if len(tree.Conflict()) > 0 {
 		b.requireChoice()
@@ -76,7 +76,7 @@ func (b *Backup) inheritConflict(ctx context.Context, host store.Store) {
 
 // inheritTwins requires a choice for the tenant's backup b if its newest timeline began while the
 // host cluster had a twin. Choosing the host cluster's timeline does not identify the tenant's.
-func (b *Backup) inheritTwins(host *timelines.Tree) {
+func (b *Backup) inheritTwins(host *timelines.TimelineTree) {
 	lines := newestFirst(b.tree.All())
 	if b.twinned = len(lines) > 1 && len(lines[0].Bases) > 0 && host.TwinsRan(lines[0].Bases[0].Time, idleGrace); b.twinned {
 		b.requireChoice()
@@ -93,7 +93,7 @@ func (b *Backup) requireChoice() {
 // mayBeOfTwin reports whether a twin of the host cluster's selected timeline may have written the
 // end of the tenant's backup. Only the host cluster's records then show whose tenant it is.
 func (t *Tenant) mayBeOfTwin() bool {
-	return t.End().Add(-idleGrace).UnixMilli() <= timelines.EndMs(t.host.tree.Twins(t.host.Timelines[0]))
+	return t.End().Add(-idleGrace).UnixMilli() <= timelines.TimelineEndMs(t.host.tree.Twins(t.host.Timelines[0]))
 }
 
 // unambiguous returns ErrConflict or ErrBranched, with the choices, if the operator has to choose a
@@ -123,7 +123,7 @@ func (b *Backup) unambiguous() error {
 	}
 	return fmt.Errorf("%w in %s (%s), because a copy of the cluster wrote to its backup. Choose one:%s\n"+
 		"To record the choice, stop the copy's backup and run `kvctl backup prefer` with that URL and --timeline",
-		ErrConflict, b.Where, timelines.Names(b.conflict), choices.String())
+		ErrConflict, b.Where, timelines.TimelineNames(b.conflict), choices.String())
 }
 
 // undisputed reports whether all conflicting timelines descend from c, so that c is not a copy's.
@@ -173,7 +173,7 @@ func (b *Backup) withSuccessors() ([]*archive.Catalog, error) {
 			later = slices.DeleteFunc(later, func(c *archive.Catalog) bool { return !slices.Contains(lines, c) })
 		}
 		if found := b.tree.Overlapping(later); len(found) > 0 {
-			return nil, fmt.Errorf("%w after the chosen one (%s)", ErrConflict, timelines.Names(found))
+			return nil, fmt.Errorf("%w after the chosen one (%s)", ErrConflict, timelines.TimelineNames(found))
 		}
 		lines = append(b.tree.Lineage(b.Timelines[0]), later[1:]...)
 	}
@@ -188,14 +188,14 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 	}
 	host, _, isTenant := b.AsTenant()
 	overlap := len(b.tree.Overlapping(b.tree.All())) > 0
-	succession := slices.DeleteFunc(b.tree.Succession(b.Timelines[0]), timelines.Empty)
+	succession := slices.DeleteFunc(b.tree.Succession(b.Timelines[0]), timelines.TimelineEmpty)
 	switch {
 	case b.twinned: // an idle tenant's timelines need not overlap
 	case isTenant && !overlap && b.tree.Preferred() == nil && len(b.tree.Unconfirmed()) == 0:
 		return fmt.Errorf("nothing was changed: the tenant's own timelines need no choice. Choose the host cluster's timeline in %s", host)
 	case len(succession) > 1 && !timelines.Branches(succession[0], succession[1]):
 		return fmt.Errorf("nothing was changed: timeline %s has ended, and the same cluster has continued it in %s. Name the cluster's last timeline",
-			b.Timelines[0].Timeline, timelines.Names(succession[1:]))
+			b.Timelines[0].Timeline, timelines.TimelineNames(succession[1:]))
 	case len(b.tree.All()) == 1:
 		say("There is only one timeline in %s, so nothing was changed.", b.Where)
 		return nil

@@ -30,7 +30,7 @@ func (f *files) branch(number, parent, from, to int, owner string) {
 	})
 	f.add(shopDir, from, to, []string{owner}, &kvdpb.ArchiveConfig{AtMs: at(from).UnixMilli()})
 	prefix := archive.Timeline{Cluster: line.Cluster, Number: number}.Prefix()
-	w := timelines.Writer{Incarnation: uint64(10 + number), Parent: parent + 1, AfterMs: at(from).UnixMilli(), StartedMs: at(from).UnixMilli()}
+	w := timelines.TimelineWriter{Incarnation: uint64(10 + number), Parent: parent + 1, AfterMs: at(from).UnixMilli(), StartedMs: at(from).UnixMilli()}
 	if f.unforced {
 		w.Incarnation = 10
 	}
@@ -125,7 +125,7 @@ func TestBackupOfAnotherOwnerIsRecognized(t *testing.T) {
 	check := func(name string) error { return f.backup().CheckOwner(t.Context(), name, time.Time{}) }
 	f.add("", 0, 10, []string{"v"})
 	require.ErrorContains(t, check("shop"), "does not record")
-	f.put(line.Prefix()+timelines.Writer{Incarnation: 1}.Name(), nil)
+	f.put(line.Prefix()+timelines.TimelineWriter{Incarnation: 1}.Name(), nil)
 	require.ErrorIs(t, check("shop"), ErrOtherOwner)
 	f = &files{t: t}
 	f.add("", 0, 10, []string{"v"}, &kvdpb.ArchiveConfig{Record: tenantRecord("shop", 1)})
@@ -165,7 +165,7 @@ func TestTimelineThatTheClusterLeftIsNotRestoredSilently(t *testing.T) {
 	for _, unforced := range []bool{false, true} {
 		f := &files{t: t, unforced: unforced}
 		f.branch(0, -1, 0, 200, "other")
-		f.put(line.Prefix()+timelines.Writer{Incarnation: 10, StartedMs: at(45).UnixMilli()}.Name(), nil)
+		f.put(line.Prefix()+timelines.TimelineWriter{Incarnation: 10, StartedMs: at(45).UnixMilli()}.Name(), nil)
 		f.put(line.Prefix()+archive.Log{From: 3, To: 9, Time: at(210)}.Name(), nil)
 		f.branch(1, 0, 50, 100, "production")
 		if !unforced {
@@ -256,10 +256,10 @@ func TestSameIncarnationBranchesOnlyIfItLacksStoredRevisions(t *testing.T) {
 	for inherited, want := range map[int64]error{3: nil, 2: ErrBranched} { // a migration, and an older disk image
 		f := &files{t: t}
 		f.add("", 0, 100, []string{"early", "late"})
-		f.put(line.Prefix()+timelines.Writer{Incarnation: 10}.Name(), nil)
+		f.put(line.Prefix()+timelines.TimelineWriter{Incarnation: 10}.Name(), nil)
 		f.number = 1
 		f.add("", 150, 200, []string{"next"})
-		f.put(archive.Timeline{Cluster: line.Cluster, Number: 1}.Prefix()+timelines.Writer{Incarnation: 10, Parent: 1, Inherited: inherited}.Name(), nil)
+		f.put(archive.Timeline{Cluster: line.Cluster, Number: 1}.Prefix()+timelines.TimelineWriter{Incarnation: 10, Parent: 1, Inherited: inherited}.Name(), nil)
 		_, err := f.backup().Resolve(t.Context(), archive.Point{})
 		require.ErrorIs(t, err, want)
 	}
@@ -282,7 +282,7 @@ func TestRestartWithForceNewClusterLeavesNoGap(t *testing.T) {
 		f, next := &files{t: t}, archive.Timeline{Cluster: line.Cluster, Number: 1}.Prefix()
 		f.branch(0, -1, 0, 100, "production")
 		f.put(next+archive.Base{Revision: 2, Time: at(150)}.Name(), nil)
-		f.put(next+timelines.Writer{Incarnation: 11, Parent: 1, Inherited: inherited}.Name(), nil)
+		f.put(next+timelines.TimelineWriter{Incarnation: 11, Parent: 1, Inherited: inherited}.Name(), nil)
 		for _, p := range []archive.Point{{Time: at(120)}, {Revision: 2}} {
 			wanted, err := f.backup().Resolve(t.Context(), p)
 			require.Equal(t, restorable, err == nil && wanted.Revision == 2 && wanted.Catalog.Timeline == line, "%v: %v", p, err)

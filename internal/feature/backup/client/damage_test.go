@@ -16,10 +16,10 @@ import (
 func TestTimeIsNotListedAsRestorableIfItsBackupFileIsCorrupt(t *testing.T) {
 	mark := func(f *files, dir, name string, growth int64) {
 		require.NoError(t, f.List(t.Context(), dir+name, func(file store.File) error {
-			name = damage.Marker{Found: at(300), File: name, Size: file.Size + growth}.Name()
+			name = damage.DamageMarker{Found: at(300), File: name, Size: file.Size + growth}.Name()
 			return nil
 		}))
-		require.True(t, strings.HasPrefix(name, damage.Dir))
+		require.True(t, strings.HasPrefix(name, damage.DamageDir))
 		f.put(dir+name, nil)
 	}
 	host, tenant := line.Prefix(), "kvd-tenants/a-0000000000000001/"+line.Prefix()

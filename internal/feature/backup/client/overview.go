@@ -200,8 +200,8 @@ type markers map[markedFile]bool
 // add parses f as a corruption marker, and adds the backup file that the marker names. It ignores
 // files that are not markers.
 func (all markers) add(f store.File) error {
-	if timeline, name, found := strings.Cut(f.Name, "/"+damage.Dir); found {
-		if m, ok := damage.Parse(damage.Dir + name); ok {
+	if timeline, name, found := strings.Cut(f.Name, "/"+damage.DamageDir); found {
+		if m, ok := damage.ParseDamageMarker(damage.DamageDir + name); ok {
 			all[markedFile{timeline + "/" + m.File, m.Size}] = true
 		}
 	}
@@ -213,7 +213,7 @@ func (all markers) add(f store.File) error {
 func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
 	marked := markers{}
 	for _, c := range b.Timelines {
-		if err := b.List(ctx, c.Timeline.Prefix()+damage.Dir, marked.add); err != nil {
+		if err := b.List(ctx, c.Timeline.Prefix()+damage.DamageDir, marked.add); err != nil {
 			return marked, fmt.Errorf("list the files that are known to be corrupt: %w", err)
 		}
 	}

@@ -49,9 +49,9 @@ func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err e
 	}
 	marked := markers{}
 	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name, marked}, b.ID(), nil)
-	var shared heartbeats.Shared
+	var shared heartbeats.SharedHeartbeats
 	if len(dirs) > 0 && b.Where.Bucket != "" {
-		shared, err = heartbeats.Read(ctx, b.Store, b.ID())
+		shared, err = heartbeats.ReadSharedHeartbeats(ctx, b.Store, b.ID())
 	}
 	for dir, lines := range dirs {
 		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
@@ -211,7 +211,7 @@ func (b *Backup) Namesakes(ctx context.Context) string {
 	if !ok || !archive.IsTenantTarget(b.Where.String()) {
 		return ""
 	}
-	host := &Backup{Where: hostTarget(b.Where), Timelines: b.Timelines, tree: timelines.New(nil)}
+	host := &Backup{Where: hostTarget(b.Where), Timelines: b.Timelines, tree: timelines.NewTimelineTree(nil)}
 	var err error
 	if host.Store, err = store.Open(ctx, host.Where); err != nil {
 		return ""

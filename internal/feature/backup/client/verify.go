@@ -161,7 +161,7 @@ func (v Verifier) present(ctx context.Context, host *Backup, t *Tenant, f tenant
 func (v Verifier) timelines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
 	failures := []error{b.unambiguous()}
 	if found := b.tree.Conflict(); b.chosen && len(found) > 0 {
-		v.Say("Warning: %v (%s), so a restore needs --timeline.", ErrConflict, timelines.Names(found))
+		v.Say("Warning: %v (%s), so a restore needs --timeline.", ErrConflict, timelines.TimelineNames(found))
 	}
 	for i, c := range b.Timelines {
 		if len(b.Timelines) > 1 {

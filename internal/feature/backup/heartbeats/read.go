@@ -18,23 +18,23 @@ import (
 )
 
 const (
-	// maxFileBytes limits the size of a shared file that Read accepts. A heartbeat has less than
+	// maxFileBytes limits the size of a shared file that ReadSharedHeartbeats accepts. A heartbeat has less than
 	// 1 KiB for each encryption key.
 	maxFileBytes = 64 << 20
 	// concurrentReads is how many shared files are read at a time.
 	concurrentReads = 8
 )
 
-// Shared holds shared heartbeats, by the directory of their tenant and their path within it.
-type Shared map[string]map[string][]byte
+// SharedHeartbeats holds shared heartbeats, by the directory of their tenant and their path within it.
+type SharedHeartbeats map[string]map[string][]byte
 
-// Read returns the shared heartbeats in the host cluster's backup with the given ID. It skips files
+// ReadSharedHeartbeats returns the shared heartbeats in the host cluster's backup with the given ID. It skips files
 // that it cannot read, and fails only if the storage is unavailable.
-func Read(ctx context.Context, host store.Store, id uint64) (Shared, error) {
+func ReadSharedHeartbeats(ctx context.Context, host store.Store, id uint64) (SharedHeartbeats, error) {
 	var mu sync.Mutex
 	var reading errgroup.Group
 	reading.SetLimit(concurrentReads)
-	shared := Shared{}
+	shared := SharedHeartbeats{}
 	err := host.List(ctx, fmt.Sprintf("%s%016x-", directory, id), func(f store.File) error {
 		reading.Go(func() error {
 			contents, err := readFile(ctx, host, f.Name)
@@ -52,7 +52,7 @@ func Read(ctx context.Context, host store.Store, id uint64) (Shared, error) {
 }
 
 // add adds the content of one shared file. Its paths have the form kvd-tenants/TENANT/PATH.
-func (s Shared) add(contents map[string][]byte) {
+func (s SharedHeartbeats) add(contents map[string][]byte) {
 	for name, content := range contents {
 		parts := strings.SplitN(name, "/", 3)
 		if len(parts) < 3 {
@@ -89,7 +89,7 @@ func readFile(ctx context.Context, host store.Store, name string) (contents map[
 // Extend adds to each of a tenant's timelines the newest shared heartbeat that follows its last
 // file. dir is the tenant's directory. Extend returns a store whose Get also finds these
 // heartbeats; prefix is the path of the tenant's directory within files.
-func (s Shared) Extend(ctx context.Context, dir string, lines []*archive.Catalog, files store.Store, prefix string) store.Store {
+func (s SharedHeartbeats) Extend(ctx context.Context, dir string, lines []*archive.Catalog, files store.Store, prefix string) store.Store {
 	if len(s[dir]) == 0 {
 		return files
 	}

@@ -21,20 +21,20 @@ import (
 )
 
 const (
-	// Window is the start of each minute, in which idle tenants should share their heartbeats.
-	Window = 5 * time.Second
-	// collectFor is how long a Sharer waits after a heartbeat for those of the other tenants.
-	collectFor = Window + 2*time.Second
+	// HeartbeatWindow is the start of each minute, in which idle tenants should share their heartbeats.
+	HeartbeatWindow = 5 * time.Second
+	// collectFor is how long a HeartbeatSharer waits after a heartbeat for those of the other tenants.
+	collectFor = HeartbeatWindow + 2*time.Second
 	// storeTimeout limits one update of the shared file.
 	storeTimeout = 30 * time.Second
 
 	directory = "kvd-tenants/.idle/"
 	dayFormat = "20060102"
-	day       = 24 * time.Hour
+	oneDay    = 24 * time.Hour
 )
 
-// Sharer collects the heartbeats of one member's idle tenants and stores them together.
-type Sharer struct {
+// HeartbeatSharer collects the heartbeats of one member's idle tenants and stores them together.
+type HeartbeatSharer struct {
 	open func(context.Context, target.Target) (store.Store, error)
 	keep func() time.Duration
 	log  *zap.Logger
@@ -69,10 +69,10 @@ type entry struct {
 	stored func()
 }
 
-// NewSharer returns a Sharer that stores nothing until Run is called. keep returns the backup's
+// NewHeartbeatSharer returns a HeartbeatSharer that stores nothing until Run is called. keep returns the backup's
 // retention period.
-func NewSharer(open func(context.Context, target.Target) (store.Store, error), keep func() time.Duration, log *zap.Logger) *Sharer {
-	return &Sharer{open: open, keep: keep, log: log, news: make(chan struct{}, 1)}
+func NewHeartbeatSharer(open func(context.Context, target.Target) (store.Store, error), keep func() time.Duration, log *zap.Logger) *HeartbeatSharer {
+	return &HeartbeatSharer{open: open, keep: keep, log: log, news: make(chan struct{}, 1)}
 }
 
 // Share queues a heartbeat for the backup at hostTarget, in place of the last one of its timeline.
@@ -81,7 +81,7 @@ func NewSharer(open func(context.Context, target.Target) (store.Store, error), k
 // caller must then store the heartbeat itself.
 //
 // A nil content withdraws the timeline's heartbeat, because the tenant has stored a later file.
-func (s *Sharer) Share(hostTarget, name string, content []byte, stored func()) bool {
+func (s *HeartbeatSharer) Share(hostTarget, name string, content []byte, stored func()) bool {
 	timeline := path.Dir(path.Dir(name))
 	id, _, _ := strings.Cut(path.Base(timeline), "-")
 	s.mu.Lock()
@@ -104,7 +104,7 @@ func (s *Sharer) Share(hostTarget, name string, content []byte, stored func()) b
 }
 
 // Run updates the shared file until ctx ends.
-func (s *Sharer) Run(ctx context.Context) {
+func (s *HeartbeatSharer) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -134,13 +134,13 @@ func (s *Sharer) Run(ctx context.Context) {
 }
 
 // collect returns the content of the shared file, and the callbacks of the new heartbeats.
-func (s *Sharer) collect() (f *sharedFile, contents map[string][]byte, waiting []func()) {
+func (s *HeartbeatSharer) collect() (f *sharedFile, contents map[string][]byte, waiting []func()) {
 	keep := s.keep()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, contents = s.mu.file, map[string][]byte{}
 	for timeline, e := range f.entries {
-		if time.Since(e.added) > keep+day {
+		if time.Since(e.added) > keep+oneDay {
 			delete(f.entries, timeline)
 			continue
 		}
@@ -152,7 +152,7 @@ func (s *Sharer) collect() (f *sharedFile, contents map[string][]byte, waiting [
 	return f, contents, waiting
 }
 
-func (s *Sharer) update(ctx context.Context, f *sharedFile, contents map[string][]byte) error {
+func (s *HeartbeatSharer) update(ctx context.Context, f *sharedFile, contents map[string][]byte) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	content, err := json.Marshal(contents)
@@ -183,8 +183,8 @@ func (s *Sharer) update(ctx context.Context, f *sharedFile, contents map[string]
 }
 
 // removeOld removes this process's previous file, and the expired files of other processes.
-func (s *Sharer) removeOld(ctx context.Context, f *sharedFile, previous string) error {
-	oldest := prefixOf(f.id, time.Now().Add(-s.keep()-day))
+func (s *HeartbeatSharer) removeOld(ctx context.Context, f *sharedFile, previous string) error {
+	oldest := prefixOf(f.id, time.Now().Add(-s.keep()-oneDay))
 	var names []string
 	err := f.store.List(ctx, directory+f.id, func(file store.File) error {
 		if file.Name < oldest || file.Name == previous {

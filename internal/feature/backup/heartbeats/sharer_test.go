@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/target"
 )
 
-const tenantDir = "kvd-tenants/a-0000000000000001"
+const sharedTenantDir = "kvd-tenants/a-0000000000000001"
 
 var line = archive.Timeline{Cluster: 9}
 
@@ -26,15 +26,15 @@ func heartbeatAfter(revision int64) archive.Log {
 	return archive.Log{From: revision + 1, To: revision, Time: time.Now().UTC(), Size: 1}
 }
 
-// share runs a new Sharer, as after a restart of its member, and returns a function that stores a
+// share runs a new HeartbeatSharer, as after a restart of its member, and returns a function that stores a
 // heartbeat through it.
 func share(t *testing.T, root store.Store) func(archive.Log) {
-	s := NewSharer(func(context.Context, target.Target) (store.Store, error) { return root, nil },
-		func() time.Duration { return 2 * day }, zap.NewNop())
+	s := NewHeartbeatSharer(func(context.Context, target.Target) (store.Store, error) { return root, nil },
+		func() time.Duration { return 2 * oneDay }, zap.NewNop())
 	go s.Run(t.Context())
 	return func(l archive.Log) {
 		stored := make(chan struct{})
-		require.True(t, s.Share("s3://bucket", tenantDir+"/"+line.Prefix()+l.Name(), []byte("x"), func() { close(stored) }))
+		require.True(t, s.Share("s3://bucket", sharedTenantDir+"/"+line.Prefix()+l.Name(), []byte("x"), func() { close(stored) }))
 		<-stored
 		synctest.Wait()
 	}
@@ -50,7 +50,7 @@ func TestSharedFilesOfEarlierRunsExpire(t *testing.T) {
 			files := 0
 			require.NoError(t, root.List(t.Context(), "", func(store.File) error { files++; return nil }))
 			require.Equal(t, want, files, "on %s", time.Now())
-			time.Sleep(day)
+			time.Sleep(oneDay)
 		}
 	})
 }
@@ -60,7 +60,7 @@ func TestOnlyAHeartbeatAfterTheLastFileExtendsATimeline(t *testing.T) {
 		root, heartbeat := &storetest.Memory{}, heartbeatAfter(5)
 		share(t, root)(heartbeat)
 		require.NoError(t, root.Put(t.Context(), prefixOf("0000000000000009", time.Now())+"-cut.json", strings.NewReader("{"), 1))
-		shared, err := Read(t.Context(), root, line.Cluster)
+		shared, err := ReadSharedHeartbeats(t.Context(), root, line.Cluster)
 		require.NoError(t, err)
 
 		earlier, later := heartbeat.Time.Add(-time.Hour), heartbeat.Time.Add(time.Hour)
@@ -76,11 +76,11 @@ func TestOnlyAHeartbeatAfterTheLastFileExtendsATimeline(t *testing.T) {
 			"a different history": {archive.Timeline{Cluster: 9, Number: 1}, archive.Log{From: 1, To: 5, Time: earlier}, earlier},
 		} {
 			catalog := &archive.Catalog{Timeline: c.line, Logs: []archive.Log{c.last}}
-			shared.Extend(t.Context(), tenantDir, []*archive.Catalog{catalog}, root, tenantDir+"/")
+			shared.Extend(t.Context(), sharedTenantDir, []*archive.Catalog{catalog}, root, sharedTenantDir+"/")
 			require.Equal(t, c.want, catalog.Latest(), name)
 		}
 
-		r, err := shared.Extend(t.Context(), tenantDir, nil, root, tenantDir+"/").Get(t.Context(), tenantDir+"/"+line.Prefix()+heartbeat.Name())
+		r, err := shared.Extend(t.Context(), sharedTenantDir, nil, root, sharedTenantDir+"/").Get(t.Context(), sharedTenantDir+"/"+line.Prefix()+heartbeat.Name())
 		require.NoError(t, err)
 		content, err := io.ReadAll(r)
 		require.NoError(t, errors.Join(err, r.Close()))

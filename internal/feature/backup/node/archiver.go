@@ -113,7 +113,7 @@ type Included struct {
 	Record func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
 	// HostID returns the host cluster's backup ID, which also names the tenant's directories.
 	HostID func(context.Context) (uint64, error)
-	// Share is [heartbeats.Sharer.Share] of the member. HostTimelines, which Share needs, returns the
+	// Share is [heartbeats.HeartbeatSharer.Share] of the member. HostTimelines, which Share needs, returns the
 	// number of timelines that the host cluster has recorded.
 	Share         func(hostTarget, name string, content []byte, stored func()) bool
 	HostTimelines func() uint32

@@ -70,7 +70,7 @@ type Cluster struct {
 type Backups struct {
 	Archiver *Archiver
 	// Heartbeats stores the heartbeats of this member's idle tenants. It is nil in a tenant.
-	Heartbeats *heartbeats.Sharer
+	Heartbeats *heartbeats.HeartbeatSharer
 	c          Cluster
 }
 
@@ -89,7 +89,7 @@ func Open(c Cluster) *Backups {
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
 	} else {
 		keep := func() time.Duration { return clusterstate.BackupKeep(b.c.Placement.View().Settings) }
-		b.Heartbeats = heartbeats.NewSharer(b.openArchive, keep, b.c.Log.Named("archiver"))
+		b.Heartbeats = heartbeats.NewHeartbeatSharer(b.openArchive, keep, b.c.Log.Named("archiver"))
 	}
 	b.Archiver = New(Config{
 		Member: b.c.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,

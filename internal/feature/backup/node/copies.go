@@ -29,13 +29,13 @@ const markersTimeout = 2 * time.Second
 // foreign reports whether another cluster has stored one of the markers. startedMs is the start of
 // this cluster's newest writer.
 func (a *Archiver) foreign(markers []string, startedMs int64) bool {
-	return slices.ContainsFunc(timelines.Writers(markers), func(m timelines.Writer) bool {
+	return slices.ContainsFunc(timelines.TimelineWriters(markers), func(m timelines.TimelineWriter) bool {
 		return m.Incarnation != a.cfg.View().Incarnation || m.StartedMs > startedMs
 	})
 }
 
 func (w *writer) listMarkers(ctx context.Context, line archive.Timeline) (names []string, err error) {
-	err = w.store.List(ctx, line.Prefix()+timelines.MarkerPrefix, func(f store.File) error {
+	err = w.store.List(ctx, line.Prefix()+timelines.WriterMarkerPrefix, func(f store.File) error {
 		names = append(names, strings.TrimPrefix(f.Name, line.Prefix()))
 		return nil
 	})
@@ -43,7 +43,7 @@ func (w *writer) listMarkers(ctx context.Context, line archive.Timeline) (names 
 }
 
 // mark stores this writer's marker, and removes the earlier ones.
-func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
+func (w *writer) mark(ctx context.Context, earlier []timelines.TimelineWriter) error {
 	noted, err := w.a.recorded(ctx)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 	if err != nil {
 		return fmt.Errorf("list the timeline's markers: %w", err)
 	}
-	if slices.ContainsFunc(timelines.Writers(names), func(other timelines.Writer) bool { return other.Incarnation != m.Incarnation }) {
+	if slices.ContainsFunc(timelines.TimelineWriters(names), func(other timelines.TimelineWriter) bool { return other.Incarnation != m.Incarnation }) {
 		w.unmark(ctx, *m)
 		return errForeign
 	}
@@ -79,7 +79,7 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 	return nil
 }
 
-func (w *writer) unmark(ctx context.Context, markers ...timelines.Writer) {
+func (w *writer) unmark(ctx context.Context, markers ...timelines.TimelineWriter) {
 	for _, m := range markers {
 		if err := w.store.Remove(ctx, w.timeline.Prefix()+m.Name()); err != nil {
 			w.a.log.Info("cannot remove a marker of the continuous backup", zap.Error(err))
@@ -122,7 +122,7 @@ func (w *writer) checkCopies(ctx context.Context) error {
 			return errForeign
 		}
 	}
-	if len(timelines.Writers(own)) == 0 {
+	if len(timelines.TimelineWriters(own)) == 0 {
 		return w.mark(ctx, nil)
 	}
 	return nil
@@ -131,15 +131,15 @@ func (w *writer) checkCopies(ctx context.Context) error {
 // compareTimelines updates the report of timelines that ran at the same time. It returns true if a
 // newer timeline looks like this one's successor, because this writer has stored nothing since.
 func (w *writer) compareTimelines(lines []*archive.Catalog) (overtaken bool) {
-	tree, own, conflict, newest := timelines.New(lines), catalogOf(lines, w.timeline), "", w.timeline.Number
+	tree, own, conflict, newest := timelines.NewTimelineTree(lines), catalogOf(lines, w.timeline), "", w.timeline.Number
 	for _, c := range lines {
 		newest = max(newest, c.Timeline.Number)
-		overtaken = overtaken || c.Timeline.Number > w.timeline.Number && !timelines.Empty(c) && !tree.Concurrent(own, c)
+		overtaken = overtaken || c.Timeline.Number > w.timeline.Number && !timelines.TimelineEmpty(c) && !tree.Concurrent(own, c)
 	}
 	w.nextTimeline.Store(int64(newest + 1))
 	if found := tree.Conflict(); len(found) > 0 {
 		conflict = fmt.Sprintf("the timelines %s ran at the same time, so a restore needs --timeline; this cluster writes %s. "+
-			"Stop the backup of the cluster that is a copy, then see `kvctl backup prefer --help`", timelines.Names(found), w.timeline)
+			"Stop the backup of the cluster that is a copy, then see `kvctl backup prefer --help`", timelines.TimelineNames(found), w.timeline)
 	}
 	changed := false
 	w.a.update(func(p *progress) { changed, p.conflict = p.conflict != conflict, conflict })

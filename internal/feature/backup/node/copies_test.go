@@ -69,7 +69,7 @@ func TestCopyAndOriginalKeepEachOthersFiles(t *testing.T) {
 		lines := catalogs(t, m.storage)
 		require.Equal(t, files, lines[0].Files())
 
-		require.NoError(t, m.storage.Put(t.Context(), timelines.New(lines).Preference(lines[0]), strings.NewReader(""), 0))
+		require.NoError(t, m.storage.Put(t.Context(), timelines.NewTimelineTree(lines).Preference(lines[0]), strings.NewReader(""), 0))
 		m.settings = staging.settings
 		m.startMembers()
 		time.Sleep(3 * day)
@@ -91,7 +91,7 @@ func TestClusterThatIsForcedAtEveryStartKeepsItsBackup(t *testing.T) {
 		}
 		lines := catalogs(t, m.storage)
 		require.Len(t, lines, 4, "timelines expire one day after the retention period")
-		require.Same(t, lines[2], timelines.New(lines).Resumed(lines[3]))
+		require.Same(t, lines[2], timelines.NewTimelineTree(lines).Resumed(lines[3]))
 	})
 }
 

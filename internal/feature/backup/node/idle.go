@@ -57,7 +57,7 @@ func (w *writer) heartbeatDue() bool {
 	if w.sharing.dir == "" {
 		return time.Since(w.stored) >= every
 	}
-	offset := time.Duration(w.token) * time.Microsecond % heartbeats.Window
+	offset := time.Duration(w.token) * time.Microsecond % heartbeats.HeartbeatWindow
 	return time.Since(w.stored) >= every || time.Now().Add(-offset).Truncate(every).Add(offset).After(w.stored)
 }
 

@@ -75,7 +75,7 @@ func startIdleTenants(t *testing.T, count int) *idleTenants {
 	m := &idleTenants{t: t, root: &storetest.Memory{}}
 	m.host = newWorld(t.TempDir(), m.root, 5)
 	m.host.noted.Id = 9
-	sharer := heartbeats.NewSharer(func(_ context.Context, where target.Target) (store.Store, error) {
+	sharer := heartbeats.NewHeartbeatSharer(func(_ context.Context, where target.Target) (store.Store, error) {
 		require.Equal(t, "s3://bucket", where.String())
 		return billed{deniable{m.root, &m.sharedFileDenied}, &m.shared}, nil
 	}, func() time.Duration { return 5 * day }, zap.NewNop())
@@ -104,7 +104,7 @@ func startIdleTenants(t *testing.T, count int) *idleTenants {
 func (m *idleTenants) requireCurrent() {
 	t, at := m.t, time.Now().Add(-75*time.Second)
 	t.Helper()
-	shared, err := heartbeats.Read(t.Context(), m.root, 9)
+	shared, err := heartbeats.ReadSharedHeartbeats(t.Context(), m.root, 9)
 	require.NoError(t, err)
 	for i, w := range m.tenants {
 		own := below{m.root, idleDir(i) + "/"}
@@ -159,7 +159,7 @@ func TestIdleTenantStoresItsOwnHeartbeatsIfTheSharedFileFails(t *testing.T) {
 func TestIdleTenantChecksForCopiesWhenItsHostClusterChangesTimeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startIdleTenants(t, 1)
-		twin := timelines.Writer{Incarnation: 1, StartedMs: time.Now().UnixMilli()}
+		twin := timelines.TimelineWriter{Incarnation: 1, StartedMs: time.Now().UnixMilli()}
 		name := idleDir(0) + "/" + archive.Timeline{Cluster: 9}.Prefix() + twin.Name()
 		require.NoError(t, m.root.Put(t.Context(), name, strings.NewReader(""), 0))
 		m.hostTimelines.Add(1)

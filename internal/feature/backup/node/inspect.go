@@ -205,8 +205,8 @@ func (v *inventory) lost(before *archive.Catalog, present map[string]int64, keep
 func (w *writer) loadMarkers(ctx context.Context) error {
 	w.markers = map[string]string{}
 	prefix, sizes := w.timeline.Prefix(), sizesOf(w.job.catalog())
-	return w.store.List(ctx, prefix+damage.Dir, func(f store.File) error {
-		m, ok := damage.Parse(strings.TrimPrefix(f.Name, prefix))
+	return w.store.List(ctx, prefix+damage.DamageDir, func(f store.File) error {
+		m, ok := damage.ParseDamageMarker(strings.TrimPrefix(f.Name, prefix))
 		if !ok {
 			return nil
 		}
@@ -235,7 +235,7 @@ func (w *writer) saveMarkers(ctx context.Context) {
 		if !w.job.isCorrupt(name) || w.markers[name] != "" {
 			continue
 		}
-		marker := w.timeline.Prefix() + damage.Marker{Found: time.Now(), File: name, Size: size}.Name()
+		marker := w.timeline.Prefix() + damage.DamageMarker{Found: time.Now(), File: name, Size: size}.Name()
 		if err := w.store.Put(ctx, marker, strings.NewReader(""), 0); err != nil {
 			w.a.log.Info("cannot record that a file of the continuous backup is corrupt; will retry", zap.Error(err))
 			return

@@ -74,8 +74,8 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 		w.surveyNews <- struct{}{}
 	}
 	w.marker = timelines.WriterOf(c)
-	if timelines.Empty(c) {
-		w.marker.AfterMs = cmp.Or(w.marker.AfterMs, timelines.EndMs(lines))
+	if timelines.TimelineEmpty(c) {
+		w.marker.AfterMs = cmp.Or(w.marker.AfterMs, timelines.TimelineEndMs(lines))
 		if len(c.Markers) == 0 {
 			w.marker.Inherited = most
 		}

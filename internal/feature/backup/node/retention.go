@@ -124,7 +124,7 @@ func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[ar
 func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.Time) (err error) {
 	keep := clusterstate.BackupKeep(w.a.settings())
 	since, least := now.Add(-keep-pruneAfter), int(keep/baseEvery)
-	tree, own := timelines.New(lines), catalogOf(lines, w.timeline)
+	tree, own := timelines.NewTimelineTree(lines), catalogOf(lines, w.timeline)
 	err = w.removeExpired(ctx, w.timeline.Prefix(), own.ObsoleteAvoiding(w.job.isCorrupt, since, least))
 	if len(tree.Conflict()) > 0 {
 		return err

@@ -55,7 +55,7 @@ type writer struct {
 	resumedAt time.Time
 	// marker identifies this writer in the storage. startedMs is the start of the newest writer
 	// that is known to be this cluster's.
-	marker    timelines.Writer
+	marker    timelines.TimelineWriter
 	startedMs int64
 	// checkedCopies is when checkCopies last ran, and otherMarkers is what it found.
 	checkedCopies time.Time
@@ -113,7 +113,7 @@ func (w *writer) run(ctx context.Context) error {
 	}
 	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.timeline), zap.Int64("from", w.from))
 	w.a.resumed(w.upto)
-	if err := w.mark(ctx, timelines.Writers(w.job.catalog().Markers)); err != nil {
+	if err := w.mark(ctx, timelines.TimelineWriters(w.job.catalog().Markers)); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)

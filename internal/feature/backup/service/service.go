@@ -17,7 +17,7 @@ func describe(req any, line *feature.AuditLine) {
 	}
 }
 
-// New returns the feature that serves the BackupAdmin gRPC service.
-func New(server kvdpb.BackupAdminServer) feature.Feature {
+// NewService returns the feature that serves the BackupAdmin gRPC service.
+func NewService(server kvdpb.BackupAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.BackupAdmin_ServiceDesc, server, policies)}
 }

@@ -6,17 +6,17 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 )
 
-// MarkerPrefix begins the names of markers, which are empty files in a timeline's directory.
-const MarkerPrefix = "mark-"
+// WriterMarkerPrefix begins the names of markers, which are empty files in a timeline's directory.
+const WriterMarkerPrefix = "mark-"
 
 const (
-	writerFormat     = MarkerPrefix + "writer-%016x-%016x-%d-%d-%d-%d"
-	preferenceFormat = MarkerPrefix + "preferred-%d-%d-%d"
+	writerFormat     = WriterMarkerPrefix + "writer-%016x-%016x-%d-%d-%d-%d"
+	preferenceFormat = WriterMarkerPrefix + "preferred-%d-%d-%d"
 )
 
-// Writer is the marker that a member stores before it writes to a timeline, from level 7 on.
+// TimelineWriter is the marker that a member stores before it writes to a timeline, from level 7 on.
 // Times are in milliseconds since 1970.
-type Writer struct {
+type TimelineWriter struct {
 	// Incarnation identifies the cluster or tenant. Host identifies a tenant's host cluster, and is
 	// 0 for other clusters.
 	Incarnation, Host uint64
@@ -33,14 +33,14 @@ type Writer struct {
 }
 
 // Name returns the marker's path relative to its timeline's directory.
-func (w Writer) Name() string {
+func (w TimelineWriter) Name() string {
 	return fmt.Sprintf(writerFormat, w.Incarnation, w.Host, w.Parent, w.AfterMs, w.StartedMs, w.Inherited)
 }
 
-// Writers parses the writers' markers among the given names.
-func Writers(names []string) (all []Writer) {
+// TimelineWriters parses the writers' markers among the given names.
+func TimelineWriters(names []string) (all []TimelineWriter) {
 	for _, name := range names {
-		var w Writer
+		var w TimelineWriter
 		_, err := fmt.Sscanf(name, writerFormat, &w.Incarnation, &w.Host, &w.Parent, &w.AfterMs, &w.StartedMs, &w.Inherited)
 		if err == nil && w.Name() == name {
 			all = append(all, w)
@@ -50,8 +50,8 @@ func Writers(names []string) (all []Writer) {
 }
 
 // WriterOf combines the markers of a timeline's writers. It returns zero if there are none.
-func WriterOf(c *archive.Catalog) (sum Writer) {
-	for _, w := range Writers(c.Markers) {
+func WriterOf(c *archive.Catalog) (sum TimelineWriter) {
+	for _, w := range TimelineWriters(c.Markers) {
 		if w.StartedMs >= sum.StartedMs {
 			sum.Incarnation, sum.Host, sum.StartedMs = w.Incarnation, w.Host, w.StartedMs
 		}

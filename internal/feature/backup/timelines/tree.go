@@ -12,9 +12,9 @@ import (
 // clockSkew is how far a timeline without markers may overlap its predecessor without a conflict.
 const clockSkew = 2 * time.Second
 
-// Tree holds the timelines of one backup ID. Its methods take the catalogs that it was built from,
+// TimelineTree holds the timelines of one backup ID. Its methods take the catalogs that it was built from,
 // and return catalogs in the order of their numbers.
-type Tree struct {
+type TimelineTree struct {
 	timelines []*archive.Catalog
 	nodes     map[*archive.Catalog]node
 }
@@ -24,9 +24,9 @@ type node struct {
 	beginMs, endMs int64
 }
 
-// New relates the timelines of one backup ID.
-func New(lines []*archive.Catalog) *Tree {
-	t := &Tree{slices.Clone(lines), map[*archive.Catalog]node{}}
+// NewTimelineTree relates the timelines of one backup ID.
+func NewTimelineTree(lines []*archive.Catalog) *TimelineTree {
+	t := &TimelineTree{slices.Clone(lines), map[*archive.Catalog]node{}}
 	slices.SortFunc(t.timelines, func(a, b *archive.Catalog) int { return cmp.Compare(a.Timeline.Number, b.Timeline.Number) })
 	for i, c := range t.timelines {
 		w := WriterOf(c)
@@ -50,19 +50,19 @@ func New(lines []*archive.Catalog) *Tree {
 	return t
 }
 
-// Empty reports whether a timeline has nothing but markers.
-func Empty(c *archive.Catalog) bool { return len(c.Logs)+len(c.Bases) == 0 }
+// TimelineEmpty reports whether a timeline has nothing but markers.
+func TimelineEmpty(c *archive.Catalog) bool { return len(c.Logs)+len(c.Bases) == 0 }
 
-// EndMs returns the latest time in the timelines, in milliseconds since 1970, or 0.
-func EndMs(lines []*archive.Catalog) (end int64) {
+// TimelineEndMs returns the latest time in the timelines, in milliseconds since 1970, or 0.
+func TimelineEndMs(lines []*archive.Catalog) (end int64) {
 	for _, c := range lines {
 		end = max(end, c.Latest().UnixMilli())
 	}
 	return end
 }
 
-// Names lists the names of timelines for a message.
-func Names(lines []*archive.Catalog) string {
+// TimelineNames lists the names of timelines for a message.
+func TimelineNames(lines []*archive.Catalog) string {
 	var names []string
 	for _, c := range lines {
 		names = append(names, c.Timeline.String())
@@ -74,19 +74,19 @@ func Names(lines []*archive.Catalog) string {
 func IsLater(name string) bool { return name != "" && !strings.HasSuffix(name, "-0000") }
 
 // All returns every timeline.
-func (t *Tree) All() []*archive.Catalog { return slices.Clone(t.timelines) }
+func (t *TimelineTree) All() []*archive.Catalog { return slices.Clone(t.timelines) }
 
 // Concurrent reports whether the older of two timelines was still written after the newer began.
-func (t *Tree) Concurrent(a, b *archive.Catalog) bool {
+func (t *TimelineTree) Concurrent(a, b *archive.Catalog) bool {
 	if a.Timeline.Number > b.Timeline.Number {
 		a, b = b, a
 	}
-	return a != b && !Empty(b) && t.nodes[a].endMs > t.nodes[b].beginMs
+	return a != b && !TimelineEmpty(b) && t.nodes[a].endMs > t.nodes[b].beginMs
 }
 
 // Resumed returns c's parent if c begins with exactly the parent's last revision, as after a clean
 // restart of a single member with --force-new-cluster. Otherwise it returns nil.
-func (t *Tree) Resumed(c *archive.Catalog) *archive.Catalog {
+func (t *TimelineTree) Resumed(c *archive.Catalog) *archive.Catalog {
 	parent, inherited := t.nodes[c].parent, WriterOf(c).Inherited
 	if parent == nil || len(c.Bases) == 0 || t.Concurrent(parent, c) || SameIncarnation(parent, c) ||
 		parent.Last() != inherited || c.Bases[0].Revision != inherited {
@@ -96,7 +96,7 @@ func (t *Tree) Resumed(c *archive.Catalog) *archive.Catalog {
 }
 
 // Overlapping returns those of the given timelines that ran at the same time as another of them.
-func (t *Tree) Overlapping(lines []*archive.Catalog) (found []*archive.Catalog) {
+func (t *TimelineTree) Overlapping(lines []*archive.Catalog) (found []*archive.Catalog) {
 	for _, a := range lines {
 		if slices.ContainsFunc(lines, func(b *archive.Catalog) bool { return t.Concurrent(a, b) }) {
 			found = append(found, a)
@@ -106,7 +106,7 @@ func (t *Tree) Overlapping(lines []*archive.Catalog) (found []*archive.Catalog) 
 }
 
 // Lineage returns the timelines that c descends from, followed by c.
-func (t *Tree) Lineage(c *archive.Catalog) (all []*archive.Catalog) {
+func (t *TimelineTree) Lineage(c *archive.Catalog) (all []*archive.Catalog) {
 	for ; c != nil; c = t.nodes[c].parent {
 		all = append(all, c)
 	}
@@ -116,7 +116,7 @@ func (t *Tree) Lineage(c *archive.Catalog) (all []*archive.Catalog) {
 
 // Succession returns c, followed by the descendants that each began after their parent had ended.
 // The timelines that a preference has ruled out do not count, even if c was idle while they ran.
-func (t *Tree) Succession(c *archive.Catalog) []*archive.Catalog {
+func (t *TimelineTree) Succession(c *archive.Catalog) []*archive.Catalog {
 	all := []*archive.Catalog{c}
 	chosen, p := t.lastPreference()
 	for _, next := range t.timelines {
@@ -130,7 +130,7 @@ func (t *Tree) Succession(c *archive.Catalog) []*archive.Catalog {
 
 // Preferred returns the timeline that the operator has chosen, or nil. A choice lapses as soon as a
 // cluster other than the chosen one and its successors writes to the backup.
-func (t *Tree) Preferred() *archive.Catalog {
+func (t *TimelineTree) Preferred() *archive.Catalog {
 	c, p := t.lastPreference()
 	if c == nil || t.othersEndMs(t.Succession(c)...) > p.untilMs || len(t.Overlapping(t.Succession(c))) > 0 {
 		return nil
@@ -138,7 +138,7 @@ func (t *Tree) Preferred() *archive.Catalog {
 	return c
 }
 
-func (t *Tree) lastPreference() (chosen *archive.Catalog, last preference) {
+func (t *TimelineTree) lastPreference() (chosen *archive.Catalog, last preference) {
 	for _, c := range t.timelines {
 		for _, name := range c.Markers {
 			if p, ok := parsePreference(name); ok && p.serial > last.serial {
@@ -149,18 +149,18 @@ func (t *Tree) lastPreference() (chosen *archive.Catalog, last preference) {
 	return chosen, last
 }
 
-func (t *Tree) othersEndMs(own ...*archive.Catalog) int64 {
-	return EndMs(slices.DeleteFunc(t.All(), func(other *archive.Catalog) bool { return slices.Contains(own, other) }))
+func (t *TimelineTree) othersEndMs(own ...*archive.Catalog) int64 {
+	return TimelineEndMs(slices.DeleteFunc(t.All(), func(other *archive.Catalog) bool { return slices.Contains(own, other) }))
 }
 
 // Preference returns the path of the marker that makes c the preferred timeline.
-func (t *Tree) Preference(c *archive.Catalog) string {
+func (t *TimelineTree) Preference(c *archive.Catalog) string {
 	_, last := t.lastPreference()
 	return c.Timeline.Prefix() + preference{last.serial + 1, t.timelines[len(t.timelines)-1].Timeline.Number, t.othersEndMs(c)}.name()
 }
 
 // Conflict returns the timelines that ran at the same time, unless one timeline is preferred.
-func (t *Tree) Conflict() []*archive.Catalog {
+func (t *TimelineTree) Conflict() []*archive.Catalog {
 	if t.Preferred() != nil {
 		return nil
 	}
@@ -169,12 +169,12 @@ func (t *Tree) Conflict() []*archive.Catalog {
 
 // Unconfirmed returns the timelines around the branches that the operator has yet to confirm: the
 // last timeline before the first such branch, and all later ones.
-func (t *Tree) Unconfirmed() []*archive.Catalog {
+func (t *TimelineTree) Unconfirmed() []*archive.Catalog {
 	lines := t.All()
 	if c := t.Preferred(); c != nil {
 		lines = t.Succession(c)
 	}
-	lines = slices.DeleteFunc(lines, Empty)
+	lines = slices.DeleteFunc(lines, TimelineEmpty)
 	for i := 1; i < len(lines); i++ {
 		if Branches(lines[i-1], lines[i]) {
 			return lines[i-1:]
@@ -199,7 +199,7 @@ func Branches(earlier, next *archive.Catalog) bool {
 
 // Default returns the timelines to read if the operator names none: the preferred timeline with its
 // ancestors and successors, or else all timelines.
-func (t *Tree) Default() []*archive.Catalog {
+func (t *TimelineTree) Default() []*archive.Catalog {
 	if c := t.Preferred(); c != nil {
 		return append(t.Lineage(c), t.Succession(c)[1:]...)
 	}
@@ -208,7 +208,7 @@ func (t *Tree) Default() []*archive.Catalog {
 
 // ForeignHost returns a function that reports whether a tenant's timeline was written under an
 // incarnation of the host cluster that wrote a timeline of t, but none of those in own.
-func (t *Tree) ForeignHost(own []*archive.Catalog) func(tenant *archive.Catalog) bool {
+func (t *TimelineTree) ForeignHost(own []*archive.Catalog) func(tenant *archive.Catalog) bool {
 	foreign := map[uint64]bool{}
 	for _, c := range t.timelines {
 		foreign[WriterOf(c).Incarnation] = true
@@ -231,7 +231,7 @@ func SameIncarnation(a, b *archive.Catalog) bool {
 }
 
 // Twins returns the twins of c.
-func (t *Tree) Twins(c *archive.Catalog) (found []*archive.Catalog) {
+func (t *TimelineTree) Twins(c *archive.Catalog) (found []*archive.Catalog) {
 	for _, other := range t.timelines {
 		if t.Concurrent(c, other) && (SameIncarnation(c, other) || min(WriterOf(c).Incarnation, WriterOf(other).Incarnation) == 0) {
 			found = append(found, other)
@@ -241,7 +241,7 @@ func (t *Tree) Twins(c *archive.Catalog) (found []*archive.Catalog) {
 }
 
 // TwinsRan reports whether two twins were both running within margin of the given time.
-func (t *Tree) TwinsRan(at time.Time, margin time.Duration) bool {
+func (t *TimelineTree) TwinsRan(at time.Time, margin time.Duration) bool {
 	for _, c := range t.timelines {
 		for _, twin := range t.Twins(c) {
 			newer, older := t.nodes[c], t.nodes[twin]
@@ -256,7 +256,7 @@ func (t *Tree) TwinsRan(at time.Time, margin time.Duration) bool {
 
 // AfterBranch reports whether the time or revision p in the older of two concurrent timelines may
 // have been written after the two clusters diverged.
-func (t *Tree) AfterBranch(older, newer *archive.Catalog, p archive.Point) bool {
+func (t *TimelineTree) AfterBranch(older, newer *archive.Catalog, p archive.Point) bool {
 	branchMs := t.nodes[newer].beginMs
 	if SameIncarnation(older, newer) { // a copy may have taken over before the original noticed
 		branchMs = min(branchMs, WriterOf(older).StartedMs)

@@ -16,8 +16,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// NewCommands returns the commands that show how a cluster is used.
-func NewCommands(global *command.GlobalFlags) []*cobra.Command {
+// NewDiagnosticCommands returns the commands that show how a cluster is used.
+func NewDiagnosticCommands(global *command.GlobalFlags) []*cobra.Command {
 	return []*cobra.Command{newTreeCommand(global), newSpaceCommand(global), newHeatCommand(global), newSlowCommand(global), newBundleCommand(global)}
 }
 

@@ -159,19 +159,19 @@ func buildHeatMap(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]
 // hotKeys returns at most limit hot keys that sort at or after start.
 func hotKeys(columns [][]*kvdpb.HeatSpot, start string, limit int) (hot []string) {
 	var keys []string
-	var counts []hotkeys.Count
+	var counts []hotkeys.HotKeyCount
 	index := map[[2]string]int{}
 	for _, s := range slices.Concat(columns...) {
 		first, last := string(s.First), string(s.Last)
 		i, known := index[[2]string{first, last}]
 		if !known {
 			i, index[[2]string{first, last}] = len(keys), len(keys)
-			keys, counts = append(keys, first), append(counts, hotkeys.Count{Range: first != last || first < start})
+			keys, counts = append(keys, first), append(counts, hotkeys.HotKeyCount{Range: first != last || first < start})
 		}
 		counts[i].Reads += s.Reads
 		counts[i].Writes += s.Writes
 	}
-	for _, i := range hotkeys.Pick(counts, limit) {
+	for _, i := range hotkeys.PickHotKeys(counts, limit) {
 		hot = append(hot, keys[i])
 	}
 	return hot

@@ -32,7 +32,7 @@ type Config struct {
 	// Activity reports the recent requests of this member's clients. Slowest returns the slowest
 	// writes of its shards, and Watches the progress of its watches.
 	Activity func(limit int) *kvdpb.ActivityResponse
-	Slowest  func(now time.Time) []slowest.Entry[shard.SlowWrite]
+	Slowest  func(now time.Time) []slowest.SlowestEntry[shard.SlowWrite]
 	Watches  func(limit int) (states []watch.State, total int)
 	// Heat reports this member's client requests by key range and time.
 	Heat func(*kvdpb.HeatReportRequest) *kvdpb.HeatReport

@@ -102,7 +102,7 @@ func (s *service) Activity(_ context.Context, req *kvdpb.ActivityRequest) (*kvdp
 	}
 	a := s.cfg.Activity(int(req.Limit))
 	writes := s.cfg.Slowest(time.Now())
-	slices.SortFunc(writes, func(a, b slowest.Entry[shard.SlowWrite]) int { return cmp.Compare(b.Took, a.Took) })
+	slices.SortFunc(writes, func(a, b slowest.SlowestEntry[shard.SlowWrite]) int { return cmp.Compare(b.Took, a.Took) })
 	for _, w := range writes[:min(len(writes), int(req.Limit))] {
 		one := &kvdpb.SlowRequest{Shard: w.What.Shard, Revision: w.What.Revision}
 		for _, part := range []struct {

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// usage sums the sizes of keys by key prefix and by Kubernetes resource kind.
-type usage struct {
+// usageCounts sums the sizes of keys by key prefix and by Kubernetes resource kind.
+type usageCounts struct {
 	// limit is the maximum number of prefixes, and of resource kinds, in the result. Up to twice as
 	// many are tracked.
 	limit           int
@@ -34,12 +34,12 @@ type use struct {
 	liveSpread, historySpread     spread
 }
 
-func newUsage(limit int) *usage {
-	return &usage{limit: limit, prefixes: map[string]*use{}, kinds: map[string]*use{}}
+func newUsage(limit int) *usageCounts {
+	return &usageCounts{limit: limit, prefixes: map[string]*use{}, kinds: map[string]*use{}}
 }
 
 // add adds a sampled key that represents weight keys.
-func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
+func (u *usageCounts) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	key, ok := keyspace.UserKey(s.Key)
 	if !ok {
 		return
@@ -67,7 +67,7 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 // next must be called before the samples of another store are added. The sampling error is
 // estimated by comparing sampled key ranges that have consecutive numbers. next leaves a gap in the
 // numbering, so that ranges of different stores are never compared.
-func (u *usage) next() { u.part = u.last + 2 }
+func (u *usageCounts) next() { u.part = u.last + 2 }
 
 func (u *use) add(o *use) {
 	u.keys += o.keys
@@ -77,7 +77,7 @@ func (u *use) add(o *use) {
 }
 
 // find returns the running total for name, and creates it if needed.
-func (u *usage) find(all map[string]*use, name string) *use {
+func (u *usageCounts) find(all map[string]*use, name string) *use {
 	sum := all[name]
 	if sum == nil {
 		if len(all) >= 2*u.limit {
@@ -94,7 +94,7 @@ func (u *usage) find(all map[string]*use, name string) *use {
 }
 
 // merge adds the results of another member.
-func (u *usage) merge(part *kvdpb.SpaceResponse) {
+func (u *usageCounts) merge(part *kvdpb.SpaceResponse) {
 	u.total.merge(part.Total)
 	for _, p := range part.Prefixes {
 		u.find(u.prefixes, string(p.Prefix)).merge(p)
@@ -118,7 +118,7 @@ func (u *use) proto() *kvdpb.SpaceUse {
 }
 
 // writeTo writes the total and the largest prefixes and kinds to resp.
-func (u *usage) writeTo(resp *kvdpb.SpaceResponse, limit int) {
+func (u *usageCounts) writeTo(resp *kvdpb.SpaceResponse, limit int) {
 	resp.Total = u.total.proto()
 	for _, name := range first(sorted(u.prefixes), limit) {
 		p := u.prefixes[name].proto()

@@ -36,7 +36,7 @@ func TestKeysAreGroupedByPrefix(t *testing.T) {
 func TestSpaceUsageReportListsOnlyTheLargestPrefixes(t *testing.T) {
 	a, b := newUsage(10), newUsage(10)
 	for i := range 100 {
-		for j, u := range []*usage{a, b} {
+		for j, u := range []*usageCounts{a, b} {
 			size := int64(1)
 			if i%20 == 3 {
 				size = 1000

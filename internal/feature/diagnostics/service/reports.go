@@ -73,8 +73,8 @@ var readsPrefix = &feature.Permission{Confirm: true, Check: func(c *auth.Caller,
 	return c.Read(key, end)
 }}
 
-// New returns the feature that serves the diagnostic methods of the ShardAdmin gRPC service.
-func New(reports Reports, leases Leases, tree TreeFunc, admit *admission.Control) feature.Feature {
+// NewService returns the feature that serves the diagnostic methods of the ShardAdmin gRPC service.
+func NewService(reports Reports, leases Leases, tree TreeFunc, admit *admission.Control) feature.Feature {
 	s := &server{reports: reports, leases: leases, tree: tree, admit: admit}
 	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, s, policies)}
 }

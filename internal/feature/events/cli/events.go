@@ -32,8 +32,8 @@ type filters struct {
 	warnings     bool
 }
 
-// NewCommand returns the command events.
-func NewCommand(global *command.GlobalFlags) *cobra.Command {
+// NewEventsCommand returns the command events.
+func NewEventsCommand(global *command.GlobalFlags) *cobra.Command {
 	var f filters
 	cmd := &cobra.Command{
 		Use:   "events",

@@ -4,5 +4,5 @@ import "github.com/kvd-io/kvd/internal/cli/clitest"
 
 // kvctl runs a command line in this process and returns its output and exit code.
 func kvctl(args ...string) (stdout, stderr string, code int) {
-	return clitest.Run(clitest.NewRoot(NewStatusCommand, NewTopCommand, NewSafeToStopCommand), args...)
+	return clitest.Run(clitest.NewRoot(NewStatusCommand, NewTopCommand, NewSafeToStopCommand, newBundleCommand), args...)
 }

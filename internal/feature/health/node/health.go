@@ -116,13 +116,13 @@ func (h *Health) Feature() feature.Feature {
 	if h.c.Tenant != nil {
 		// A tenant gets fewer checks and background loops. It must not see details of the host
 		// process, and package seat already runs its readiness check.
-		f := healthservice.New(healthservice.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
+		f := healthservice.NewService(healthservice.ServiceSources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		f.Readiness["shard_routes"] = routes.check
 		f.Periodic = []feature.Loop{h.Safety.WatchLastResort}
 		return f
 	}
-	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
+	f := healthservice.NewService(healthservice.ServiceSources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
 	f.Readiness["shard_routes"] = routes.check
 	f.Metrics = append(copyMetrics(h.c.Raft.Copies()), h.capacityMetrics()...)

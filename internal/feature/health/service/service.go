@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Sources holds the functions that produce the status reports. If a function is nil, its gRPC
+// ServiceSources holds the functions that produce the status reports. If a function is nil, its gRPC
 // method returns Unimplemented.
-type Sources struct {
+type ServiceSources struct {
 	Status     func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
 	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
 	Versions   func(context.Context) placement.Levels
@@ -19,9 +19,9 @@ type Sources struct {
 	Ready func() error
 }
 
-// New returns the feature that serves the Status, SafeToStop and Versions methods, and the
+// NewService returns the feature that serves the Status, SafeToStop and Versions methods, and the
 // readiness check caught_up.
-func New(s Sources) feature.Feature {
+func NewService(s ServiceSources) feature.Feature {
 	versions := s.versions
 	if s.Versions == nil {
 		versions = nil
@@ -42,7 +42,7 @@ func New(s Sources) feature.Feature {
 	}
 }
 
-func (s Sources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
+func (s ServiceSources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
 	l := s.Versions(ctx)
 	resp := &kvdpb.VersionsResponse{Level: uint32(l.Level), HeldBack: l.HeldBack}
 	for _, m := range l.Members {
@@ -56,7 +56,7 @@ func (s Sources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb
 
 // caughtUp is a readiness check that fails until this member's replicas have caught up. It keeps a
 // rolling restart from moving on to the next member too early.
-func (s Sources) caughtUp(context.Context) error {
+func (s ServiceSources) caughtUp(context.Context) error {
 	if s.Ready == nil {
 		return nil
 	}

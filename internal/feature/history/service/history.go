@@ -22,8 +22,8 @@ const (
 	maxVersions     = 1000
 )
 
-// Store reads the history of the cluster. Its errors are returned to clients.
-type Store interface {
+// HistoryStore reads the history of the cluster. Its errors are returned to clients.
+type HistoryStore interface {
 	// PastRange reads keys at an earlier revision, and Versions lists the versions of a key. Both
 	// work like the methods of router.Router, except that each version includes the time of its
 	// write.
@@ -35,7 +35,7 @@ type Store interface {
 
 type server struct {
 	kvdpb.UnimplementedHistoryServer
-	store Store
+	store HistoryStore
 	admit *admission.Control
 }
 
@@ -45,8 +45,8 @@ var policies = feature.Policies{
 	"Versions":      {Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsList},
 }
 
-// New returns the feature that serves the History gRPC service.
-func New(store Store, admit *admission.Control) feature.Feature {
+// NewService returns the feature that serves the History gRPC service.
+func NewService(store HistoryStore, admit *admission.Control) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.History_ServiceDesc, &server{store: store, admit: admit}, policies)}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// Reader implements Store. It reads the keys through the router, and looks up the times of
+// Reader implements HistoryStore. It reads the keys through the router, and looks up the times of
 // revisions in the cluster state.
 type Reader struct {
 	*router.Router
@@ -39,7 +39,7 @@ func (p Reader) pointInTime(revision int64) *kvdpb.HistoryMoment {
 	return &kvdpb.HistoryMoment{Revision: revision}
 }
 
-// Reach implements Store.
+// Reach implements HistoryStore.
 func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) {
 	oldest, g, err := p.Oldest(ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) 
 	return resp, nil
 }
 
-// Versions implements Store.
+// Versions implements HistoryStore.
 func (p Reader) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	resp, err := p.Router.Versions(ctx, req)
 	if err != nil {
@@ -67,7 +67,7 @@ func (p Reader) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest)
 	return resp, nil
 }
 
-// Resolve implements Store.
+// Resolve implements HistoryStore.
 func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error) {
 	oldest, g, err := p.Oldest(ctx)
 	if err != nil {

@@ -43,9 +43,9 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 			}
 			defer kvd.Close()
 			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global)}
-			settings := back.Config{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
+			settings := back.RollbackConfig{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
 			if !turn {
-				return back.Run(cmd.Context(), settings)
+				return back.RunRollback(cmd.Context(), settings)
 			}
 			last, err := back.Turn(cmd.Context(), settings)
 			if errors.Is(err, back.ErrClosed) {
@@ -71,7 +71,7 @@ type backReporter struct {
 	caught bool
 }
 
-func (t *backReporter) tell(p back.Progress) {
+func (t *backReporter) tell(p back.RollbackProgress) {
 	t.tracker.Phase(fmt.Sprintf("Revision %d of %d", p.Reached, p.Current))
 	if !t.caught && p.Reached >= p.Current {
 		t.caught = true

@@ -66,7 +66,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 func (m *move) look(ctx context.Context) (*movePlan, error) {
 	short, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut+preflight.RateSample)
 	defer cancel()
-	p := &movePlan{Source: preflight.Source{Endpoints: standby.SourceName(m.source)}, Dir: m.dir, cluster: m.cluster, from: m.from}
+	p := &movePlan{Source: preflight.SourceCheck{Endpoints: standby.SourceName(m.source)}, Dir: m.dir, cluster: m.cluster, from: m.from}
 	if err := p.Source.Read(short, m.source); err != nil {
 		return nil, fmt.Errorf("source cluster: %w", err)
 	}
@@ -90,8 +90,8 @@ func (m *move) look(ctx context.Context) (*movePlan, error) {
 
 // movePlan is the result of `migrate check`, and its JSON output. Unknown numbers are -1.
 type movePlan struct {
-	Source  preflight.Source      `json:"source"`
-	Standby preflight.Destination `json:"standby"`
+	Source  preflight.SourceCheck      `json:"source"`
+	Standby preflight.DestinationCheck `json:"standby"`
 	// Dir holds the snapshot during the copy, and DirFree is its free space.
 	Dir     string  `json:"dir"`
 	DirFree int64   `json:"dir_free_bytes"`

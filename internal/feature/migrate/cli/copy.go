@@ -24,7 +24,7 @@ versions in the destination.`
 
 func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 	from := otherSide{flag: "from"}
-	var settings prefix.Config
+	var settings prefix.CopyConfig
 	cmd := &cobra.Command{
 		Use:   "copy --from <URLs> --prefix <prefix> [--to-prefix <prefix>]",
 		Short: "Copies a prefix from another live cluster and keeps it in sync",
@@ -50,7 +50,7 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 			reporter := &copyReporter{moveReporter: newMoveReporter(cmd, global)}
 			settings.OnProgress = reporter.tell
 			settings.OnTrouble = reporter.trouble
-			err = prefix.Run(cmd.Context(), settings)
+			err = prefix.CopyPrefix(cmd.Context(), settings)
 			reporter.end(err == nil)
 			return err
 		},
@@ -68,11 +68,11 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 // copyReporter prints the progress of `migrate copy`.
 type copyReporter struct {
 	*moveReporter
-	last   prefix.Progress
+	last   prefix.CopyProgress
 	copied bool
 }
 
-func (t *copyReporter) tell(p prefix.Progress) {
+func (t *copyReporter) tell(p prefix.CopyProgress) {
 	t.last = p
 	if p.Copying {
 		t.tracker.Count("Copying keys", p.Done, p.Keys)

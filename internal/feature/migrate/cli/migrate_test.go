@@ -19,9 +19,9 @@ import (
 
 func goodPlan() movePlan {
 	return movePlan{
-		Source: preflight.Source{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"},
+		Source: preflight.SourceCheck{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"},
 			Revision: 1000, Beginning: 1, Keys: 40_000, Bytes: 50 << 20, InUse: 40 << 20},
-		Standby: preflight.Destination{Level: 10, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
+		Standby: preflight.DestinationCheck{Level: 10, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
 	}
 }
 

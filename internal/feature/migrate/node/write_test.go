@@ -40,7 +40,7 @@ type fake struct {
 
 func newFake(t *testing.T) *fake {
 	f := &fake{state: clusterstate.NewState(), fails: func(string) error { return nil }}
-	for _, c := range []any{clustertest.Init(t, clusterstate.FirstShards, 1), &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1},
+	for _, c := range []any{clustertest.InitCluster(t, clusterstate.FirstShards, 1), &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1},
 		&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 2}, &kvdpb.RaiseLevel{Level: uint32(version.Settled), Members: []uint64{1}}} {
 		_, err := f.Update(t.Context(), clusterstate.Command(c))
 		require.NoError(t, err)

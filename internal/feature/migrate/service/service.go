@@ -13,8 +13,8 @@ var policies = feature.Policies{
 	"Write":            {Cost: feature.Paced, Storage: feature.StoresData, Availability: feature.WithoutQuorum},
 }
 
-// New returns the feature that serves the StandbyAdmin gRPC service.
-func New(server kvdpb.StandbyAdminServer) feature.Feature {
+// NewService returns the feature that serves the StandbyAdmin gRPC service.
+func NewService(server kvdpb.StandbyAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.StandbyAdmin_ServiceDesc, server, policies)}
 }
 

@@ -21,8 +21,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// NewCommand returns `kvctl limit`.
-func NewCommand(global *command.GlobalFlags) *cobra.Command {
+// NewLimitCommand returns `kvctl limit`.
+func NewLimitCommand(global *command.GlobalFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "limit <subcommand>",
 		Short: "Manages rate limits by key prefix and by user",

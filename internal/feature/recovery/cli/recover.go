@@ -52,8 +52,8 @@ type recovery struct {
 	dryRun, yes bool
 }
 
-// NewCommand returns the command kvctl recover.
-func NewCommand(global *command.GlobalFlags) *cobra.Command {
+// NewRecoverCommand returns the command kvctl recover.
+func NewRecoverCommand(global *command.GlobalFlags) *cobra.Command {
 	r := &recovery{}
 	cmd := &cobra.Command{
 		Use:   "recover --lost NAME,...",
@@ -124,7 +124,7 @@ func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client,
 func (r *recovery) recover(cmd *cobra.Command, global *command.GlobalFlags, admin kvdpb.RecoveryAdminClient) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 	defer cancel()
-	planned, err := client.Plan(ctx, admin, &r.request)
+	planned, err := client.PlanRecovery(ctx, admin, &r.request)
 	if err != nil {
 		return err
 	}

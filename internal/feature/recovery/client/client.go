@@ -34,8 +34,8 @@ func persist(ctx context.Context, call func() (*kvdpb.RecoverResponse, error)) (
 	}
 }
 
-// Plan returns the plan of a recovery, and how far that recovery has got. It changes nothing.
-func Plan(ctx context.Context, admin kvdpb.RecoveryAdminClient, req *kvdpb.RecoverRequest) (*kvdpb.RecoverResponse, error) {
+// PlanRecovery returns the plan of a recovery, and how far that recovery has got. It changes nothing.
+func PlanRecovery(ctx context.Context, admin kvdpb.RecoveryAdminClient, req *kvdpb.RecoverRequest) (*kvdpb.RecoverResponse, error) {
 	return persist(ctx, func() (*kvdpb.RecoverResponse, error) { return admin.Plan(ctx, req) })
 }
 

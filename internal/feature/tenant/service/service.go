@@ -18,8 +18,8 @@ var policies = feature.Policies{
 	"Change Delete Undelete Purge": {Cost: feature.Free, Audit: feature.AuditAll, Describe: describe},
 }
 
-// New returns the feature that serves the TenantAdmin gRPC service.
-func New(server kvdpb.TenantAdminServer) feature.Feature {
+// NewService returns the feature that serves the TenantAdmin gRPC service.
+func NewService(server kvdpb.TenantAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.TenantAdmin_ServiceDesc, server, policies)}
 }
 

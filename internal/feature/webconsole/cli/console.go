@@ -41,8 +41,8 @@ const (
 	consoleShutdownTimeout = time.Second
 )
 
-// NewCommand returns `kvctl console`.
-func NewCommand(global *command.GlobalFlags) *cobra.Command {
+// NewConsoleCommand returns `kvctl console`.
+func NewConsoleCommand(global *command.GlobalFlags) *cobra.Command {
 	port := 0
 	cmd := &cobra.Command{
 		Use:   "console",

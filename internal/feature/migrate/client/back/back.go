@@ -23,8 +23,8 @@ import (
 // skipped, which keeps the revisions of both clusters equal.
 const Scratch = "\x00kvd/skipped"
 
-// Config configures the replication from kvd to an etcd.
-type Config struct {
+// RollbackConfig configures the replication from kvd to an etcd.
+type RollbackConfig struct {
 	// From is connected to the kvd cluster, with the root role.
 	From *clientv3.Client
 	// To is connected to the etcd. If authentication is enabled, its user needs the root role.
@@ -32,15 +32,15 @@ type Config struct {
 	// MaxTxnOps is the etcd's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
 	// OnProgress, if set, is called after each group of revisions has been sent to the etcd.
-	OnProgress func(Progress)
+	OnProgress func(RollbackProgress)
 	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
 	OnTrouble func(error)
 	// Force takes over the etcd's fence and reservation even if they belong to another cluster.
 	Force bool
 }
 
-// Progress reports how far the etcd has caught up.
-type Progress struct {
+// RollbackProgress reports how far the etcd has caught up.
+type RollbackProgress struct {
 	// Reached is the etcd's revision, and Current is kvd's.
 	Reached int64 `json:"reached"`
 	Current int64 `json:"current"`
@@ -61,10 +61,8 @@ func (e *DivergedError) Error() string {
 		e.Revision, e.Reason)
 }
 
-const defaultTxnOps = 128
-
 type replicator struct {
-	Config
+	RollbackConfig
 	retrier retry.Retrier
 	leases  *replay.Leases
 	// from reads from kvd, and there from the destination etcd.
@@ -85,9 +83,9 @@ type replicator struct {
 // earlier run's requests arrived late, or another client writes to the etcd.
 var errAhead = errors.New("the etcd is ahead of the expected revision")
 
-// Run replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
+// RunRollback replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
 // restarted at any time.
-func Run(ctx context.Context, cfg Config) error {
+func RunRollback(ctx context.Context, cfg RollbackConfig) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	for skipped := int64(0); ; {
 		c := newReplicator(cfg)
@@ -104,9 +102,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
-func newReplicator(cfg Config) *replicator {
+func newReplicator(cfg RollbackConfig) *replicator {
 	return &replicator{
-		Config: cfg, queue: newSendQueue(), retrier: retry.Retrier{OnTrouble: cfg.OnTrouble},
+		RollbackConfig: cfg, queue: newSendQueue(), retrier: retry.Retrier{OnTrouble: cfg.OnTrouble},
 		from:  source.Open(source.Config{Client: cfg.From, Retained: true, OnTrouble: cfg.OnTrouble}),
 		there: source.Open(source.Config{Client: cfg.To, OnTrouble: cfg.OnTrouble}),
 	}

@@ -31,7 +31,7 @@ func (c *replicator) send(ctx context.Context) error {
 		}
 		c.queue.done(some)
 		if c.OnProgress != nil {
-			c.OnProgress(Progress{Reached: c.reached, Current: max(c.current.Load(), c.reached), Skipped: c.skipped})
+			c.OnProgress(RollbackProgress{Reached: c.reached, Current: max(c.current.Load(), c.reached), Skipped: c.skipped})
 		}
 		if err := c.leases.Reached(ctx, c.reached); err != nil {
 			return err
@@ -59,7 +59,7 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)
 	}
-	request := &verbatim.Frame{Bytes: message}
+	request := &verbatim.RawFrame{Bytes: message}
 	requests, requestsCtx := errgroup.WithContext(ctx)
 	for range b.steps {
 		requests.Go(func() error { return c.request(requestsCtx, b, request) })
@@ -78,11 +78,11 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 
 // request sends one copy of a bundle's transaction to the etcd, and retries if that fails. It then
 // checks that the etcd's resulting revision is the expected one.
-func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
+func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.RawFrame) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
 	err := c.retrier.Do(ctx, "writing revisions", func(ctx context.Context) error {
-		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(verbatim.Frames{}))
+		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(verbatim.RawFrames{}))
 	})
 	if err != nil {
 		return fmt.Errorf("revisions %d to %d: %w", first, last, err)

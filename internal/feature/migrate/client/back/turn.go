@@ -23,12 +23,12 @@ var ErrClosed = errors.New("the rollback was interrupted, and kvd stays fenced")
 // errTurned stops the replication when the etcd is ready to take over.
 var errTurned = errors.New("the etcd has taken over")
 
-// Turn rolls a migration back from kvd to etcd. It replicates like Run until etcd has caught up. It
+// Turn rolls a migration back from kvd to etcd. It replicates like RunRollback until etcd has caught up. It
 // then blocks kvd's writes with the fence, waits until all writes in flight are replicated, and
 // lets proxies switch to etcd. After that, kvd stays fenced. If Turn fails or ctx ends before the
 // switch, the fence is lifted, unless an earlier attempt may have switched. Turn changes nothing if
 // the rollback is already complete.
-func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
+func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
 	c := newReplicator(cfg)
 	f, err := c.checkFences(ctx)
 	if finished, ok := errors.AsType[*FinishedError](err); ok {
@@ -45,7 +45,7 @@ func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
 	var reached atomic.Int64
 	caught := make(chan struct{}, 1)
 	tell := cfg.OnProgress
-	cfg.OnProgress = func(p Progress) {
+	cfg.OnProgress = func(p RollbackProgress) {
 		reached.Store(p.Reached)
 		if p.Reached >= p.Current {
 			notify.Wake(caught)
@@ -55,7 +55,7 @@ func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
 		}
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- Run(ctx, cfg) }()
+	go func() { ended <- RunRollback(ctx, cfg) }()
 	select {
 	case <-caught:
 	case err := <-ended:

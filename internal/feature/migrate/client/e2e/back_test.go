@@ -37,7 +37,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 		runCtx, stop := context.WithCancelCause(ctx)
 		ended := make(chan error, 1)
 		go func() {
-			ended <- back.Run(runCtx, back.Config{From: client, To: copied, OnProgress: func(p back.Progress) {
+			ended <- back.RunRollback(runCtx, back.RollbackConfig{From: client, To: copied, OnProgress: func(p back.RollbackProgress) {
 				reached.Store(p.Reached)
 				skipped.Store(max(skipped.Load(), p.Skipped))
 			}})
@@ -117,7 +117,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	var diverged *back.DivergedError
 	bounded, end := context.WithTimeout(ctx, 20*time.Second)
 	defer end()
-	require.ErrorAs(t, back.Run(bounded, back.Config{From: client, To: copied}), &diverged)
+	require.ErrorAs(t, back.RunRollback(bounded, back.RollbackConfig{From: client, To: copied}), &diverged)
 }
 
 // After a compaction, replication to the etcd resumes from the history that kvd retains below the
@@ -137,7 +137,7 @@ func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 		must(client.Compact(ctx, revision, opts...))
 		run, stop := context.WithCancelCause(ctx)
 		defer stop(nil)
-		return revision, back.Run(run, back.Config{From: client, To: copied, OnProgress: func(p back.Progress) {
+		return revision, back.RunRollback(run, back.RollbackConfig{From: client, To: copied, OnProgress: func(p back.RollbackProgress) {
 			if p.Reached >= revision {
 				stop(caughtUp)
 			}
@@ -176,7 +176,7 @@ func BenchmarkBack(b *testing.B) {
 		to := start(ctx, b, cluster.Options{Binary: binaries.etcd})
 		feeding, stop := context.WithCancelCause(ctx)
 		b.StartTimer()
-		err := back.Run(feeding, back.Config{From: client, To: connect(b, to.Endpoints()...), OnProgress: func(p back.Progress) {
+		err := back.RunRollback(feeding, back.RollbackConfig{From: client, To: connect(b, to.Endpoints()...), OnProgress: func(p back.RollbackProgress) {
 			if p.Reached >= p.Current {
 				stop(errors.New("it has all"))
 			}

@@ -76,7 +76,7 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 		require.NotContains(t, rehearsal.status().Next, "kvctl")
 		require.Regexp(t, `another migration.*\nnext: .*(alarm disarm|delete the role)`, rehearsal.refused("switch"))
 		require.Contains(t, rehearsal.run("abort"), "was not reopened")
-		require.ErrorContains(t, back.Run(ctx, back.Config{From: rehearsed, To: from}), "still a standby")
+		require.ErrorContains(t, back.RunRollback(ctx, back.RollbackConfig{From: rehearsed, To: from}), "still a standby")
 		require.Equal(t, before, must(fence.Read(ctx, from)))
 	}
 	// Older releases raise only this alarm.
@@ -98,7 +98,7 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	}
 	syncing, stop := context.WithCancel(ctx)
 	defer stop()
-	require.ErrorIs(t, back.Run(syncing, back.Config{From: to, To: connect(t, follower), OnProgress: func(back.Progress) { stop() }}), context.Canceled)
+	require.ErrorIs(t, back.RunRollback(syncing, back.RollbackConfig{From: to, To: connect(t, follower), OnProgress: func(back.RollbackProgress) { stop() }}), context.Canceled)
 	require.Greater(t, must(from.Status(ctx, follower)).RaftTerm, before.RaftTerm)
 	rehearsalChangesNothing()
 
@@ -106,7 +106,7 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 		out, err := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "--user", "root:secret",
 			"migrate", "back", "--switch", "--to", follower).CombinedOutput()
 		require.NoError(t, err, "%s", out)
-		require.ErrorContains(t, back.Run(ctx, back.Config{From: to, To: from}), "already complete")
+		require.ErrorContains(t, back.RunRollback(ctx, back.RollbackConfig{From: to, To: from}), "already complete")
 		require.Empty(t, must(from.RoleList(ctx)).Roles)
 		require.NotNil(t, must(from.Put(ctx, "/app/b", "w", clientv3.WithPrevKV())).PrevKv)
 	}
@@ -133,17 +133,17 @@ func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
 	require.Contains(t, m.run("switch"), "names no owner")
 
 	require.NoError(t, fence.Reserve(ctx, etcd, fence.Reservation{}, 1))
-	require.ErrorContains(t, last(back.Turn(ctx, back.Config{From: kvd, To: etcd})), "rollback of another cluster")
+	require.ErrorContains(t, last(back.Turn(ctx, back.RollbackConfig{From: kvd, To: etcd})), "rollback of another cluster")
 	require.Contains(t, m.status().Next, "--force")
 	syncing, stop := context.WithCancel(ctx)
 	defer stop()
-	require.ErrorIs(t, back.Run(syncing, back.Config{From: kvd, To: etcd, Force: true, OnProgress: func(back.Progress) { stop() }}), context.Canceled)
+	require.ErrorIs(t, back.RunRollback(syncing, back.RollbackConfig{From: kvd, To: etcd, Force: true, OnProgress: func(back.RollbackProgress) { stop() }}), context.Canceled)
 	require.Error(t, must(fence.ReadReservation(ctx, etcd)).Check(1))
 
 	killed := fence.Owner{Claim: alarmid.Rollback.Claim(first.ClusterId, 1)}
 	must(killed.Acquire(ctx, kvd))
 	must(etcd.Delete(ctx, "k"))
-	require.ErrorIs(t, last(back.Turn(ctx, back.Config{From: kvd, To: etcd})), back.ErrClosed)
+	require.ErrorIs(t, last(back.Turn(ctx, back.RollbackConfig{From: kvd, To: etcd})), back.ErrClosed)
 	require.Contains(t, m.status().Next, "alarm disarm")
 
 	// A replication that is left running must stop renewing leases after the rollback.
@@ -151,9 +151,9 @@ func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
 	must(replacement.Put(ctx, "k", "v"))
 	must(killed.Acquire(ctx, replacement)) // a snapshot contains the alarms
 	forgotten := make(chan error, 1)
-	go func() { forgotten <- back.Run(ctx, back.Config{From: kvd, To: replacement}) }()
-	require.Equal(t, first.Revision, must(back.Turn(ctx, back.Config{From: kvd, To: replacement})))
+	go func() { forgotten <- back.RunRollback(ctx, back.RollbackConfig{From: kvd, To: replacement}) }()
+	require.Equal(t, first.Revision, must(back.Turn(ctx, back.RollbackConfig{From: kvd, To: replacement})))
 	require.ErrorContains(t, <-forgotten, "no longer reserved")
 	require.NotContains(t, m.status().Next, "alarm disarm")
-	require.ErrorIs(t, last(back.Turn(ctx, back.Config{From: kvd, To: etcd})), fence.ErrForeign)
+	require.ErrorIs(t, last(back.Turn(ctx, back.RollbackConfig{From: kvd, To: etcd})), fence.ErrForeign)
 }

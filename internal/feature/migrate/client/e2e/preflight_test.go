@@ -25,7 +25,7 @@ func TestPreflightDetectsEnabledAuthOnEtcdThatLacksAuthStatusCall(t *testing.T) 
 		return call()
 	}
 	check := func(client *clientv3.Client, want bool) {
-		var facts preflight.Source
+		var facts preflight.SourceCheck
 		require.NoError(t, facts.Read(ctx, client))
 		require.True(t, facts.OldAuth)
 		require.Equal(t, want, facts.Auth)

@@ -130,7 +130,7 @@ func (f *fence) prove(ctx context.Context) error {
 	return retrier.Do(ctx, "testing the fence", func(ctx context.Context) error {
 		_, err := Writable(ctx, f.client)
 		switch {
-		case retry.Is(err, rpctypes.ErrGRPCCorrupt):
+		case retry.IsError(err, rpctypes.ErrGRPCCorrupt):
 			return nil
 		case err == nil:
 			return retry.Final(errors.New("the source accepts writes although the alarm CORRUPT is active"))

@@ -80,7 +80,7 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 	}
 	return c.retrier.Do(ctx, "writing to the destination", func(ctx context.Context) error {
 		resp, err := c.kv().Txn(ctx, txn)
-		if retry.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+		if retry.IsError(err, rpctypes.ErrGRPCLeaseNotFound) {
 			return c.withoutEnded(ctx, ops)
 		}
 		if err != nil {

@@ -19,14 +19,14 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/source"
 )
 
-// Config configures a copy. If authentication is enabled, both clients' users need the root role.
-type Config struct {
+// CopyConfig configures a copy. If authentication is enabled, both clients' users need the root role.
+type CopyConfig struct {
 	From, To *clientv3.Client
 	// Prefix selects the source's keys, and ToPrefix replaces it in the destination. An empty
 	// Prefix selects all keys.
 	Prefix, ToPrefix string
-	// Once makes Run return when the destination has caught up to the revision that the source had
-	// when Run started.
+	// Once makes CopyPrefix return when the destination has caught up to the revision that the source had
+	// when CopyPrefix started.
 	Once bool
 	// Finish is like Once, but also deletes the copy's stored progress, so that the copy cannot be
 	// resumed.
@@ -34,13 +34,13 @@ type Config struct {
 	// MaxTxnOps is the destination's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
 	// OnProgress, if set, is called with the copy's current progress as the copy advances.
-	OnProgress func(Progress)
+	OnProgress func(CopyProgress)
 	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
 	OnTrouble func(error)
 }
 
-// Progress is the progress of a copy.
-type Progress struct {
+// CopyProgress is the progress of a copy.
+type CopyProgress struct {
 	// Copying is true during the initial copy. Keys is then the total number of keys to copy, and
 	// Done is the number processed so far.
 	Copying    bool  `json:"copying"`
@@ -77,7 +77,7 @@ const (
 )
 
 type copier struct {
-	Config
+	CopyConfig
 	src, dst *source.Source
 	retrier  retry.Retrier
 	// leases mirrors the source's leases in the destination. It is nil if the source and the
@@ -91,21 +91,21 @@ type copier struct {
 	// checkpoint).
 	modified int64
 	goal     int64
-	progress Progress
+	progress CopyProgress
 	pending  pending
 	// seen counts the events received so far for the source revision that is being copied.
 	seen int
 }
 
-// errDone stops a copy with Config.Once or Config.Finish set, when it has reached the revision that
+// errDone stops a copy with CopyConfig.Once or CopyConfig.Finish set, when it has reached the revision that
 // the source had at the start.
 var errDone = errors.New("all is copied")
 
-// Run copies until ctx ends, a permanent error occurs, or a copy with Once or Finish is complete.
+// CopyPrefix copies until ctx ends, a permanent error occurs, or a copy with Once or Finish is complete.
 // It resumes an earlier run's copy.
-func Run(ctx context.Context, cfg Config) error {
+func CopyPrefix(ctx context.Context, cfg CopyConfig) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
-	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{OnTrouble: cfg.OnTrouble}}
+	c := &copier{CopyConfig: cfg, run: newRun(), retrier: retry.Retrier{OnTrouble: cfg.OnTrouble}}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}

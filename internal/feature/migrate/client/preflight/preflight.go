@@ -22,8 +22,8 @@ import (
 // RateSample is how long the source's write rate is measured.
 const RateSample = 2 * time.Second
 
-// Source describes the cluster that is to be migrated. Unknown numbers are -1.
-type Source struct {
+// SourceCheck describes the cluster that is to be migrated. Unknown numbers are -1.
+type SourceCheck struct {
 	Endpoints string   `json:"endpoints"`
 	Cluster   string   `json:"cluster_id"`
 	Kvd       bool     `json:"kvd"`
@@ -56,8 +56,8 @@ type Source struct {
 	Reserved bool `json:"reserved"`
 }
 
-// Destination describes the cluster that is to become the standby. Unknown numbers are -1.
-type Destination struct {
+// DestinationCheck describes the cluster that is to become the standby. Unknown numbers are -1.
+type DestinationCheck struct {
 	Level    uint32 `json:"level"`
 	HeldBack string `json:"held_back"`
 	Members  int    `json:"members"`
@@ -87,7 +87,7 @@ type Destination struct {
 
 // Read queries the source cluster and fills in s. It takes at least RateSample, because it measures
 // the write rate.
-func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
+func (s *SourceCheck) Read(ctx context.Context, client *clientv3.Client) error {
 	from := source.Open(source.Config{Client: client})
 	before, err := from.State(ctx)
 	if err != nil {
@@ -161,7 +161,7 @@ func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 
 // Read queries the destination cluster and fills in s. The parameter now is the destination's
 // current standby status.
-func (s *Destination) Read(ctx context.Context, client *clientv3.Client, now *kvdpb.StandbyStatus) error {
+func (s *DestinationCheck) Read(ctx context.Context, client *clientv3.Client, now *kvdpb.StandbyStatus) error {
 	s.Standby, s.Copying, s.Capabilities = now.Standby != nil, now.Copying, now.Capabilities
 	if now.Standby != nil {
 		s.OtherSource = now.Standby.Name
@@ -234,7 +234,7 @@ const (
 // --max-request-bytes. Scanning all keys can take minutes, so it scans only if the source accepts
 // larger requests than the destination. etcd does not report its limit, so FindOversized tests it
 // with a read request that is just too large for the destination.
-func (s *Source) FindOversized(ctx context.Context, client *clientv3.Client, maxRequestBytes uint64) error {
+func (s *SourceCheck) FindOversized(ctx context.Context, client *clientv3.Client, maxRequestBytes uint64) error {
 	if maxRequestBytes == 0 || maxRequestBytes > maxProbeBytes {
 		return nil
 	}

@@ -92,7 +92,7 @@ func New(cfg Config) (*Proxy, error) {
 	// active. Without a destination, forward them immediately.
 	p.routing.Store(&routing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
 	p.calls = grpc.NewServer(
-		grpc.ForceServerCodecV2(verbatim.Frames{}), grpc.UnknownServiceHandler(p.handle),
+		grpc.ForceServerCodecV2(verbatim.RawFrames{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes+overhead), grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(clientport.Credentials{}),
 		// Accept frequent keepalive pings, and detect dead clients.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),

@@ -113,7 +113,7 @@ func (s *side) close() {
 // callOptions are the gRPC options for forwarded calls. They pass messages through without decoding
 // them, and lift the message size limits.
 var callOptions = []grpc.CallOption{
-	grpc.ForceCodecV2(verbatim.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
+	grpc.ForceCodecV2(verbatim.RawFrames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
 }
 
 // ownRequest returns the context for one of the proxy's own requests. It drops the metadata of the

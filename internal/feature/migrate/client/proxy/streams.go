@@ -54,7 +54,7 @@ func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method strin
 	}
 	go func() {
 		for {
-			in := new(verbatim.Frame)
+			in := new(verbatim.RawFrame)
 			if err := client.RecvMsg(in); err != nil {
 				if errors.Is(err, io.EOF) {
 					_ = up.CloseSend() // the receiving goroutine gets the stream's error
@@ -69,7 +69,7 @@ func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method strin
 		}
 	}()
 	for {
-		out := new(verbatim.Frame)
+		out := new(verbatim.RawFrame)
 		err := up.RecvMsg(out)
 		if errors.Is(err, io.EOF) {
 			client.SetTrailer(up.Trailer())
@@ -97,7 +97,7 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 	cancel := func() {}
 	defer func() { cancel() }()
 	for {
-		in := new(verbatim.Frame)
+		in := new(verbatim.RawFrame)
 		if err := client.RecvMsg(in); err != nil {
 			if errors.Is(err, io.EOF) {
 				return nil
@@ -147,7 +147,7 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 // observe forwards an election's Observe stream, and reopens the stream on the other cluster after
 // a cutover.
 func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
-	in := new(verbatim.Frame)
+	in := new(verbatim.RawFrame)
 	if err := client.RecvMsg(in); err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 
 // observeOn forwards an election's Observe stream from the given cluster to the client, until the
 // proxy switches to the other cluster.
-func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *verbatim.Frame, last **mvccpb.KeyValue) error {
+func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *verbatim.RawFrame, last **mvccpb.KeyValue) error {
 	ctx, cancel := p.whileAt(ctx, at)
 	defer cancel()
 	up, err := at.stream(ctx, observeMethod)
@@ -215,7 +215,7 @@ func always(method string) bool {
 
 // unary forwards a unary call, and resends it if a fence rejected it.
 func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method string) error {
-	in := new(verbatim.Frame)
+	in := new(verbatim.RawFrame)
 	if err := stream.RecvMsg(in); err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method stri
 		}
 		out, header, trailer, err := p.invoke(ctx, now.side, method, in)
 		switch {
-		case err != nil && retry.Is(err, rpctypes.ErrGRPCCorrupt) && !always(method):
+		case err != nil && retry.IsError(err, rpctypes.ErrGRPCCorrupt) && !always(method):
 			if p.refused(ctx, now) {
 				continue
 			}
@@ -248,14 +248,14 @@ func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method stri
 }
 
 // invoke sends a request once.
-func (p *Proxy) invoke(ctx context.Context, to *side, method string, in *verbatim.Frame) (out *verbatim.Frame, header, trailer metadata.MD, err error) {
+func (p *Proxy) invoke(ctx context.Context, to *side, method string, in *verbatim.RawFrame) (out *verbatim.RawFrame, header, trailer metadata.MD, err error) {
 	if waiting[method] {
 		var cancel context.CancelFunc
 		ctx, cancel = p.whileAt(ctx, to)
 		defer cancel()
 	}
 	to.requests.Add(1)
-	out = new(verbatim.Frame)
+	out = new(verbatim.RawFrame)
 	opts := append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}, callOptions...)
 	err = to.forward.ActiveConnection().Invoke(ctx, method, in, out, opts...)
 	return out, header, trailer, err

@@ -112,7 +112,7 @@ func passing(err error) bool {
 		return true
 	}
 	return status.Code(err) == codes.Unavailable && !strings.HasPrefix(status.Convert(err).Message(), "etcdserver: ") ||
-		retry.Is(err, rpctypes.ErrGRPCStopped) || retry.Is(err, rpctypes.ErrGRPCWatchCanceled)
+		retry.IsError(err, rpctypes.ErrGRPCStopped) || retry.IsError(err, rpctypes.ErrGRPCWatchCanceled)
 }
 
 // receive reads the client's requests into w.requests.

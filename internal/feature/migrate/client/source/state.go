@@ -163,16 +163,16 @@ func (s *Source) page(ctx context.Context, revision int64, from, end []byte, lim
 			resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{
 				Key: from, RangeEnd: end, Revision: revision, Limit: *limit, Serializable: true,
 			}, grpc.MaxCallRecvMsgSize(most))
-			if s.cfg.Retained && retry.Is(err, rpctypes.ErrGRPCCompacted) {
+			if s.cfg.Retained && retry.IsError(err, rpctypes.ErrGRPCCompacted) {
 				resp, err = s.retainedPage(ctx, &kvdpb.HistoryRangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: *limit})
 			}
 			switch {
 			case retry.CodeOf(err) == codes.ResourceExhausted && *limit > 1:
 				*limit = max(1, *limit/8)
 				continue
-			case retry.Is(err, rpctypes.ErrGRPCCompacted):
+			case retry.IsError(err, rpctypes.ErrGRPCCompacted):
 				return retry.Final(&CompactedError{Needed: revision})
-			case retry.Is(err, rpctypes.ErrGRPCFutureRev):
+			case retry.IsError(err, rpctypes.ErrGRPCFutureRev):
 				return errBehind
 			case err != nil:
 				return err
@@ -213,7 +213,7 @@ func (s *Source) Beginning(ctx context.Context) (revision int64, err error) {
 		case err == nil:
 			revision = 1
 			return s.same(resp.Header)
-		case !retry.Is(err, rpctypes.ErrGRPCCompacted):
+		case !retry.IsError(err, rpctypes.ErrGRPCCompacted):
 			return err
 		}
 		revision, err = s.compacted(ctx)

@@ -214,7 +214,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 			c.connected.Store(false)
 		case Diverged(err):
 			return errors.Join(err, record(ctx, c.cfg.Standby, Compared{}, err))
-		case retry.Is(err, rpctypes.ErrGRPCNoSpace):
+		case retry.IsError(err, rpctypes.ErrGRPCNoSpace):
 			err = c.awaitSpace(ctx)
 		}
 		if err == nil {

@@ -66,7 +66,7 @@ func Permanent(err error) bool {
 	if _, ok := errors.AsType[*finalError](err); ok {
 		return true
 	}
-	if Is(err, rpctypes.ErrGRPCAuthOldRevision) || Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+	if IsError(err, rpctypes.ErrGRPCAuthOldRevision) || IsError(err, rpctypes.ErrGRPCInvalidAuthToken) {
 		return false // the client logs in again
 	}
 	switch CodeOf(err) {
@@ -77,9 +77,9 @@ func Permanent(err error) bool {
 	return false
 }
 
-// Is reports whether err is the named etcd error, either as a gRPC status or as clientv3 converts
+// IsError reports whether err is the named etcd error, either as a gRPC status or as clientv3 converts
 // it.
-func Is(err, named error) bool {
+func IsError(err, named error) bool {
 	if err == nil {
 		return false
 	}

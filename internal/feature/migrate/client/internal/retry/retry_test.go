@@ -32,9 +32,9 @@ func TestErrorsAreClassifiedAsPermanentOrRetryable(t *testing.T) {
 	} {
 		require.Equal(t, c.want, Permanent(c.err), "%v", c.err)
 	}
-	require.True(t, Is(rpctypes.ErrCompacted, rpctypes.ErrGRPCCompacted))
-	require.True(t, Is(rpctypes.ErrGRPCCompacted, rpctypes.ErrGRPCCompacted))
-	require.False(t, Is(nil, rpctypes.ErrGRPCCompacted))
+	require.True(t, IsError(rpctypes.ErrCompacted, rpctypes.ErrGRPCCompacted))
+	require.True(t, IsError(rpctypes.ErrGRPCCompacted, rpctypes.ErrGRPCCompacted))
+	require.False(t, IsError(nil, rpctypes.ErrGRPCCompacted))
 }
 
 func TestDoRetriesTemporaryErrors(t *testing.T) {

@@ -7,20 +7,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Frame is an encoded message.
-type Frame struct{ Bytes []byte }
+// RawFrame is an encoded message.
+type RawFrame struct{ Bytes []byte }
 
-// Frames is a gRPC codec that passes the bytes of a Frame through unchanged. It encodes and decodes
+// RawFrames is a gRPC codec that passes the bytes of a RawFrame through unchanged. It encodes and decodes
 // all other messages as protobuf.
-type Frames struct{}
+type RawFrames struct{}
 
 // Name implements encoding.CodecV2.
-func (Frames) Name() string { return "proto" }
+func (RawFrames) Name() string { return "proto" }
 
 // Marshal implements encoding.CodecV2.
-func (Frames) Marshal(v any) (mem.BufferSlice, error) {
+func (RawFrames) Marshal(v any) (mem.BufferSlice, error) {
 	switch m := v.(type) {
-	case *Frame:
+	case *RawFrame:
 		return mem.BufferSlice{mem.SliceBuffer(m.Bytes)}, nil
 	case proto.Message:
 		b, err := proto.Marshal(m)
@@ -30,9 +30,9 @@ func (Frames) Marshal(v any) (mem.BufferSlice, error) {
 }
 
 // Unmarshal implements encoding.CodecV2.
-func (Frames) Unmarshal(data mem.BufferSlice, v any) error {
+func (RawFrames) Unmarshal(data mem.BufferSlice, v any) error {
 	switch m := v.(type) {
-	case *Frame:
+	case *RawFrame:
 		m.Bytes = data.Materialize()
 		return nil
 	case proto.Message:
