@@ -92,7 +92,7 @@ TEST_BINARIES := bin
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURDIR)/$(TEST_BINARIES)/kvctl
 
 # Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/clients|tests/console|tests/damage|tests/e2e|internal/feature/migrate/client/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/clients|tests/console|tests/damage|tests/e2e|tests/migrate|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
 # The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -132,7 +132,7 @@ endif
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
 # their clusters, not for the CPU, so an additional package runs at the same time unless RACE=1. The tag enables the
-# assertions of internal/base/invariants without recompiling Pebble.
+# assertions of internal/invariants without recompiling Pebble.
 UNIT_FLAGS = $(if $(RACE),-race,-short -p $$(($$(getconf _NPROCESSORS_ONLN) + 1))) \
   $(if $(findstring -run,$(ARGS)),,-skip '$(BULK)$(if $(RACE),,|$(SLOW))')
 test-units:
@@ -154,7 +154,7 @@ test-long: test-rounds ## Run the tests that make test RACE=1 leaves out, includ
 test-rounds:
 	go test -timeout 1h -tags invariants -run '$(BULK)|ReferenceModel' ./mvcc -args -rapid.checks=15
 	go test -timeout 1h -tags invariants -run 'ReferenceModel|ThroughCrashes|CorruptionNeverLoses' ./multiraft/logstore
-	go test -timeout 1h -run 'ReferenceModel|SimulatedMonth' ./mvcc ./internal/feature/backup/node
+	go test -timeout 1h -run 'ReferenceModel|SimulatedMonth' ./mvcc ./feature/archive/archiver
 	go test -timeout 1h -run Seats ./tests/sim -args -tenants=5000
 
 # With -j2, tests/e2e runs next to one other package at a time. It takes as long as all of them together.
@@ -167,7 +167,7 @@ test-e2e-main: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e -skip '$(CHOICE)'
 
 test-e2e-features: build
-	$(CLUSTER_ENV) go test -count=1 -p 1 -timeout 25m $$(go list ./tests/e2e/... | grep -v '/e2e$$') ./internal/feature/migrate/client/e2e
+	$(CLUSTER_ENV) go test -count=1 -p 1 -timeout 25m $$(go list ./tests/e2e/... | grep -v '/e2e$$') ./tests/migrate
 
 test-faults: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 12m ./tests/chaos
@@ -230,7 +230,7 @@ test-kubernetes-real: build kubernetes-image ## Test the Helm chart in a local K
 
 # The flags match those of make test RACE=1, so both use the same compiled packages.
 .PHONY: build-race
-build-race: LDFLAGS += -X $(MODULE)/internal/base/invariants.stalls=on
+build-race: LDFLAGS += -X $(MODULE)/internal/invariants.stalls=on
 build-race: gcc
 	CGO_ENABLED=1 $(GOBUILD) -race -tags kvd_invariants -o .tools/race/ ./cmd/kvd ./cmd/kvctl
 
@@ -241,7 +241,7 @@ stress: build-race ## Run competing clients against members with the race detect
 .PHONY: test-race
 test-race: build-race ## Run the end-to-end tests against members built with the race detector (slow).
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
-	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./internal/feature/migrate/client/e2e
+	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./tests/migrate
 
 # The last release is the only one that a rolling upgrade can start from. It is built from the repository's history.
 LAST_RELEASE := $(shell cat tests/upgrade/released.txt)
@@ -331,7 +331,7 @@ lint: $(TOOLS)/staticcheck $(TOOLS)/buf ## Run gofmt, go vet, staticcheck, buf l
 .PHONY: generate
 generate: $(TOOLS)/buf $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## Regenerate protobuf code, the reference pages, the dashboard and the console bundle.
 	cd proto && ../$(TOOLS)/buf generate
-	go test -count=1 ./server/config ./cmd/kvctl ./placement/clusterstate -run '^Test(ConfigurationDocMatchesFlagTable|ReferencePage|SettingsPage)$$' -update
+	go test -count=1 ./config ./cmd/kvctl ./placement/clusterstate -run '^Test(ConfigurationDocMatchesFlagTable|ReferencePage|SettingsPage)$$' -update
 	cd packaging/monitoring && go run .
 	$(MAKE) console
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/console"
-	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/internal/clientport"
 )
 
 // httpGuard protects the HTTP endpoints of the client port, as etcd does. It rewrites the paths of

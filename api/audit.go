@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/request/audit"
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/internal/logging"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // auditor writes the audit log: one line for each administrative call and each failed login. The
@@ -34,11 +34,11 @@ type auditor struct {
 
 // caller identifies the user who made a call, for the audit log. It must run before the call's
 // handler, because the handler may invalidate the user's token.
-func (a *auditor) caller(ctx context.Context) remote.Caller {
-	if remote.IsAdministrator(ctx) {
-		return remote.CallerOf(ctx)
+func (a *auditor) caller(ctx context.Context) reqctx.Caller {
+	if reqctx.IsAdministrator(ctx) {
+		return reqctx.CallerOf(ctx)
 	}
-	return remote.Caller{User: a.admit.User(ctx), Certificate: remote.Certificate(ctx)}
+	return reqctx.Caller{User: a.admit.User(ctx), Certificate: reqctx.Certificate(ctx)}
 }
 
 // failed reports whether the audit log counts a call as failed. A login counts as failed only if
@@ -70,7 +70,7 @@ func (a *auditor) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Stre
 		return handler(srv, ss)
 	}
 	caller := a.caller(ss.Context())
-	stream := &auditedStream{ServerStream: ss, ctx: remote.WithCaller(ss.Context(), caller)}
+	stream := &auditedStream{ServerStream: ss, ctx: reqctx.WithCaller(ss.Context(), caller)}
 	record := sync.OnceFunc(func() { a.record(ss.Context(), info.FullMethod, caller, stream.request(), nil) })
 	if mode == feature.AuditStart {
 		stream.accepted = record
@@ -93,7 +93,7 @@ func (a *auditor) wrapKV(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 			continue
 		}
 		desc.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
-			if !remote.IsAdministrator(ctx) {
+			if !reqctx.IsAdministrator(ctx) {
 				return m.Handler(srv, ctx, dec, next)
 			}
 			var req any
@@ -144,7 +144,7 @@ func (s *auditedStream) RecvMsg(m any) error {
 	return err
 }
 
-func (a *auditor) record(ctx context.Context, method string, caller remote.Caller, req any, err error) {
+func (a *auditor) record(ctx context.Context, method string, caller reqctx.Caller, req any, err error) {
 	line := feature.AuditLine{Target: auditTarget(req), Omit: listsAlarms(req)}
 	if a.tenant != nil {
 		line.Tenant = a.tenant()
@@ -155,9 +155,9 @@ func (a *auditor) record(ctx context.Context, method string, caller remote.Calle
 	if line.Omit {
 		return
 	}
-	audit.LogAudit(ctx, a.log, audit.AuditEntry{
+	logging.LogAudit(ctx, a.log, logging.AuditEntry{
 		Action: method[strings.LastIndexByte(method, '.')+1:], Target: line.Target, Result: status.Code(err), Caller: caller, Tenant: line.Tenant,
-		Permission: audit.Permission(req),
+		Permission: logging.Permission(req),
 	})
 }
 

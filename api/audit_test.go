@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -38,8 +38,8 @@ func TestGatewayClientCannotForgeCertificateNameInAuditLog(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	f := newFixture(t, func(c *Config) { c.Gateway, c.Tenancy.Audit = true, zap.New(core) })
 	defer http.DefaultClient.CloseIdleConnections()
-	f.post("/v3/cluster/member/remove", `{"ID":"7"}`, "Grpc-Metadata-"+remote.GatewayCertificate, "cm9vdA==")
-	lines := logs.FilterMessage(remote.AuditMessage).All()
+	f.post("/v3/cluster/member/remove", `{"ID":"7"}`, "Grpc-Metadata-"+reqctx.GatewayCertificate, "cm9vdA==")
+	lines := logs.FilterMessage(reqctx.AuditMessage).All()
 	require.Len(t, lines, 1)
 	require.Equal(t, "", lines[0].ContextMap()["certificate"])
 }

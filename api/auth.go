@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -103,7 +103,7 @@ func (s *authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb
 		}
 		resp.Roles = u.Roles
 		hasPassword := strconv.FormatBool(!u.NoPassword && len(u.PasswordHash) > 0)
-		_ = grpc.SetHeader(ctx, metadata.Pairs(remote.HasPasswordHeader, hasPassword)) // fails only if the call has ended
+		_ = grpc.SetHeader(ctx, metadata.Pairs(reqctx.HasPasswordHeader, hasPassword)) // fails only if the call has ended
 		return nil
 	})
 	resp.Header = s.head(err)

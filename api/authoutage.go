@@ -14,10 +14,10 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/internal/reqctx"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -167,7 +167,7 @@ func (o *outage) awaitRevision(revision int64) error {
 			if isClosed(o.regained) {
 				return rpctypes.ErrGRPCNoLeader
 			}
-			atomicmax.RaiseAtomic(&o.revision, revision)
+			syncutil.RaiseAtomic(&o.revision, revision)
 			return nil
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/feature"
 )
 
 // budget is the gRPC interceptor that applies a tenant's resource limits, such as its traffic

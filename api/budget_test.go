@@ -17,17 +17,17 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/limit"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/api/usage"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/feature"
-	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
-	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
-	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
-	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/feature/diagnostics"
+	"github.com/kvd-io/kvd/feature/diagnostics/usage"
+	"github.com/kvd-io/kvd/feature/history"
+	"github.com/kvd-io/kvd/feature/migrate"
+	"github.com/kvd-io/kvd/feature/tenant"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -37,11 +37,11 @@ func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
 	cfg.Ports, cfg.Usage = nil, usage.New(usage.Config{}) // the fixture's server is running its recorder
 	cfg.add(
-		historyservice.NewService(struct{ historyservice.HistoryStore }{}, nil), historyservice.NewUndo(struct{ historyservice.Router }{}, cfg.Leases, nil),
-		migrateservice.NewService(kvdpb.UnimplementedStandbyAdminServer{}), tenantservice.NewService(kvdpb.UnimplementedTenantAdminServer{}),
+		history.NewService(struct{ history.HistoryStore }{}, nil), history.NewUndo(struct{ history.Router }{}, cfg.Leases, nil),
+		migrate.NewService(kvdpb.UnimplementedStandbyAdminServer{}), tenant.NewService(kvdpb.UnimplementedTenantAdminServer{}),
 	)
 	withConsole(&cfg)
-	withDebug(&cfg, diagnosticsservice.DebugConfig{Pprof: true, Traces: true})
+	withDebug(&cfg, diagnostics.DebugConfig{Pprof: true, Traces: true})
 	return cfg
 }
 
@@ -80,7 +80,7 @@ func (s discardingStream) Context() context.Context { return s.ctx }
 func (discardingStream) SendMsg(any) error          { return nil }
 
 func asAdministrator(ctx context.Context) context.Context {
-	admin := remote.Administrator{Caller: remote.Caller{User: "alice"}}
+	admin := reqctx.Administrator{Caller: reqctx.Caller{User: "alice"}}
 	return peer.NewContext(ctx, &peer.Peer{AuthInfo: admin, Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7}})
 }
 
@@ -154,7 +154,7 @@ func TestStatusAndDeletesSucceedWhenTrafficLimitIsExhausted(t *testing.T) {
 
 func TestAuditLogRecordsAdminCallsAndFailedLogins(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
-	features, err := combine([]feature.Feature{tenantservice.NewService(kvdpb.UnimplementedTenantAdminServer{})})
+	features, err := combine([]feature.Feature{tenant.NewService(kvdpb.UnimplementedTenantAdminServer{})})
 	require.NoError(t, err)
 	a := &auditor{admit: &admission.Control{Auth: authOff(t)}, policies: features.policies, log: zap.New(core)}
 	call := func(method string, req any, result error) []observer.LoggedEntry {

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -38,7 +38,7 @@ func (s *clusterServer) MemberList(ctx context.Context, req *pb.MemberListReques
 func (s *clusterServer) MemberAdd(ctx context.Context, req *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	added, all, err := s.membership.AddMember(ctx, req.PeerURLs, req.IsLearner)
 	if err != nil {
-		return nil, feature.MembershipError(ctx, err)
+		return nil, admission.MembershipError(ctx, err)
 	}
 	return &pb.MemberAddResponse{
 		Header: s.header(0), Members: members(all),
@@ -50,7 +50,7 @@ func (s *clusterServer) MemberAdd(ctx context.Context, req *pb.MemberAddRequest)
 func (s *clusterServer) MemberRemove(ctx context.Context, req *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	all, err := s.membership.RemoveMember(ctx, req.ID)
 	if err != nil {
-		return nil, feature.MembershipError(ctx, err)
+		return nil, admission.MembershipError(ctx, err)
 	}
 	return &pb.MemberRemoveResponse{Header: s.header(0), Members: members(all)}, nil
 }
@@ -59,7 +59,7 @@ func (s *clusterServer) MemberRemove(ctx context.Context, req *pb.MemberRemoveRe
 func (s *clusterServer) MemberUpdate(ctx context.Context, req *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	all, err := s.membership.UpdateMember(ctx, req.ID, req.PeerURLs)
 	if err != nil {
-		return nil, feature.MembershipError(ctx, err)
+		return nil, admission.MembershipError(ctx, err)
 	}
 	return &pb.MemberUpdateResponse{Header: s.header(0), Members: members(all)}, nil
 }
@@ -68,7 +68,7 @@ func (s *clusterServer) MemberUpdate(ctx context.Context, req *pb.MemberUpdateRe
 func (s *clusterServer) MemberPromote(ctx context.Context, req *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	all, err := s.membership.PromoteMember(ctx, req.ID)
 	if err != nil {
-		return nil, feature.MembershipError(ctx, err)
+		return nil, admission.MembershipError(ctx, err)
 	}
 	return &pb.MemberPromoteResponse{Header: s.header(0), Members: members(all)}, nil
 }

@@ -16,8 +16,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
-
-	"github.com/kvd-io/kvd/api/inner"
 )
 
 // concurrencyServer serves etcd's Lock and Election services with etcd's own code, which puts,
@@ -28,7 +26,7 @@ import (
 type concurrencyServer struct {
 	v3lockpb.UnsafeLockServer
 	v3electionpb.UnsafeElectionServer
-	inner *inner.LocalServices
+	inner *LocalServices
 	// stopping is canceled when the server stops.
 	stopping context.Context
 	// grace is how long a canceled call may take to clean up, that is, to delete the key with which
@@ -37,9 +35,9 @@ type concurrencyServer struct {
 }
 
 // advisedConn is an in-process connection that remembers the last error with status details (see
-// feature.WithAdvice). etcd's client drops those details, so restoreStatus takes them from here.
+// admission.WithAdvice). etcd's client drops those details, so restoreStatus takes them from here.
 type advisedConn struct {
-	*inner.LocalConn
+	*LocalConn
 	last atomic.Pointer[status.Status]
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/feature/webconsole"
+	"github.com/kvd-io/kvd/feature/admin"
 )
 
 func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
@@ -21,7 +21,7 @@ func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
 	} {
 		f := newFixture(t, func(c *Config) {
 			c.Gateway = row.gateway
-			c.add(webconsole.NewConsoleService(row.console, row.gateway))
+			c.add(admin.NewConsoleService(row.console, row.gateway))
 		})
 		code, body := f.request(http.MethodGet, "/console/", "")
 		require.Equal(t, row.code, code, row)

@@ -27,18 +27,16 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/limit"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/feature"
-	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
-	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
-	"github.com/kvd-io/kvd/internal/feature/ratelimits"
-	"github.com/kvd-io/kvd/internal/feature/shards"
-	"github.com/kvd-io/kvd/internal/feature/webconsole"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/feature/admin"
+	"github.com/kvd-io/kvd/feature/diagnostics"
+	"github.com/kvd-io/kvd/feature/diagnostics/usage"
+	"github.com/kvd-io/kvd/feature/health"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/authstate"
@@ -411,34 +409,34 @@ func (noSnapshots) Begin(context.Context) (*backup.Begun, error) {
 
 // withShardAdmin adds the features that make up the ShardAdmin service. Only the methods that
 // package shards and status provide may be called.
-func withShardAdmin(c *Config, status healthservice.ServiceSources, operations shards.ShardOperations) {
+func withShardAdmin(c *Config, status health.ServiceSources, operations admin.ShardOperations) {
 	r := c.Router.(*fakeRouter)
 	c.Features = []feature.Feature{
-		shards.NewShardService(shards.ShardServiceConfig{
+		admin.NewShardService(admin.ShardServiceConfig{
 			Router: r, Cluster: c.Cluster, Operations: operations, SplitAt: r.Split, Remove: c.Membership.RemoveMember,
 			Alive: func(uint64) bool { return true },
 		}),
-		healthservice.NewService(status),
-		diagnosticsservice.NewService(struct{ diagnosticsservice.Reports }{}, c.Leases, nil, nil),
-		ratelimits.NewLimitService(struct{ ratelimits.LimitStore }{}, nil),
+		health.NewService(status),
+		diagnostics.NewService(struct{ diagnostics.Reports }{}, c.Leases, nil, nil),
+		admin.NewLimitService(struct{ admin.LimitStore }{}, nil),
 	}
 }
 
 // isReady is the status of a member whose replicas have caught up.
-var isReady = healthservice.ServiceSources{Ready: func() error { return nil }}
+var isReady = health.ServiceSources{Ready: func() error { return nil }}
 
 func (c *Config) add(f ...feature.Feature) { c.Features = append(c.Features, f...) }
 
 // withConsole enables the console and the JSON gateway.
 func withConsole(c *Config) {
 	c.Gateway = true
-	c.add(webconsole.NewConsoleService(true, true))
+	c.add(admin.NewConsoleService(true, true))
 }
 
 // withDebug adds the debug endpoints. Call it after setting c.Auth and c.Logger.
-func withDebug(c *Config, debug diagnosticsservice.DebugConfig) {
+func withDebug(c *Config, debug diagnostics.DebugConfig) {
 	debug.Auth, debug.Logger = c.Auth, c.Logger
-	c.add(diagnosticsservice.NewDebug(debug))
+	c.add(diagnostics.NewDebug(debug))
 }
 
 // withMemory gives the server a tenant's memory budget.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/feature"
 )
 
 // featureSet is all of a server's features (see package feature), merged into one. It is not

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/feature"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -18,10 +18,11 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/net/clientport"
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/reqctx"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -41,8 +42,8 @@ var (
 	errRemoved = advised(rpctypes.ErrGRPCNoLeader, "this member was removed from the cluster: use another endpoint")
 )
 
-// advised attaches an explanation to one of etcd's errors. It is short for feature.WithAdvice.
-var advised = feature.WithAdvice
+// advised attaches an explanation to one of etcd's errors. It is short for admission.WithAdvice.
+var advised = admission.WithAdvice
 
 // gate keeps requests from waiting indefinitely for a leader.
 //

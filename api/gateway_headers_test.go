@@ -10,7 +10,7 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 func TestGatewayForwardsMetadataExceptItsOwn(t *testing.T) {
@@ -28,7 +28,7 @@ func TestGatewayForwardsMetadataExceptItsOwn(t *testing.T) {
 		add(key, value)
 	}
 	add(gatewayCallHeader, "1")
-	add(remote.GatewayCertificate, "cm9vdA==")
+	add(reqctx.GatewayCertificate, "cm9vdA==")
 	add("x-forwarded-for", "forged")
 	check := func() {
 		t.Helper()
@@ -38,7 +38,7 @@ func TestGatewayForwardsMetadataExceptItsOwn(t *testing.T) {
 			require.Equal(t, []string{value}, f.router.told.Get(key), key)
 		}
 		require.Empty(t, f.router.told.Get(gatewayCallHeader))
-		require.Equal(t, []string{""}, f.router.told.Get(remote.GatewayCertificate))
+		require.Equal(t, []string{""}, f.router.told.Get(reqctx.GatewayCertificate))
 		require.Equal(t, []string{"127.0.0.1"}, f.router.told.Get("x-forwarded-for"))
 		f.router.told = nil
 	}

@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // headers creates the response headers of a member.
@@ -18,7 +18,7 @@ type headers struct {
 }
 
 // note must be called before a revision is sent to a client.
-func (h headers) note(revision int64) { atomicmax.RaiseAtomic(h.returned, revision) }
+func (h headers) note(revision int64) { syncutil.RaiseAtomic(h.returned, revision) }
 
 // fill sets the fields of a header. revision is 0 for a response without a revision.
 func (h headers) fill(to *pb.ResponseHeader, revision int64) {

@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/kvd-io/kvd/internal/feature"
-	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
-	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/feature/diagnostics"
+	"github.com/kvd-io/kvd/feature/health"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -90,7 +90,7 @@ func TestReadyzFailsOnLearners(t *testing.T) {
 func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 	lacks, stuck := errors.New("the replica of shard 7 has not caught up"), error(nil)
 	f := newFixture(t, func(c *Config) {
-		withShardAdmin(c, healthservice.ServiceSources{Ready: func() error { return lacks }}, &fakeOperations{})
+		withShardAdmin(c, health.ServiceSources{Ready: func() error { return lacks }}, &fakeOperations{})
 		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": func(context.Context) error { return stuck }}})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
@@ -113,7 +113,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	core, logs := observer.New(level)
 	f := newFixture(t, func(c *Config) {
 		c.Logger = zap.New(core)
-		withDebug(c, diagnosticsservice.DebugConfig{Level: &level})
+		withDebug(c, diagnostics.DebugConfig{Level: &level})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
 	code, body := f.request(http.MethodGet, "/config/local/log", "")
@@ -134,7 +134,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 
 func TestDebugTraceEndpointsAreServedOnlyWhenEnabled(t *testing.T) {
 	for _, debug := range []bool{false, true} {
-		f := newFixture(t, func(c *Config) { withDebug(c, diagnosticsservice.DebugConfig{Traces: debug}) })
+		f := newFixture(t, func(c *Config) { withDebug(c, diagnostics.DebugConfig{Traces: debug}) })
 		want := 404
 		if debug {
 			want = 200

@@ -11,13 +11,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/api/busy"
-	"github.com/kvd-io/kvd/api/check"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/check"
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/overload"
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/feature/diagnostics/usage"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/proto/servedby"
@@ -31,10 +30,10 @@ type kvServer struct {
 	health          Health
 	gate            *gate
 	admit           *admission.Control
-	writes          *overload.Shedder
+	writes          *admission.Shedder
 	stats           *callStats
 	meters          *meters
-	busy            *busy.BusySampler
+	busy            *usage.BusySampler
 	routeQueries    *atomic.Int64
 	maxTxnOps       int
 	maxRequestBytes int

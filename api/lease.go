@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/limit"
 	"github.com/kvd-io/kvd/lease"
 )
 

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/limit"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

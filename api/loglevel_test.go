@@ -14,7 +14,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/kvd-io/kvd/auth"
-	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
+	"github.com/kvd-io/kvd/feature/diagnostics"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -68,7 +68,7 @@ func TestOnlyRootChangesTheLogLevel(t *testing.T) {
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)
 	f := newFixture(t, func(c *Config) {
 		c.Auth = service
-		withDebug(c, diagnosticsservice.DebugConfig{Level: &level})
+		withDebug(c, diagnostics.DebugConfig{Level: &level})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
 	token := func(user string) string {

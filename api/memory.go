@@ -14,12 +14,12 @@ import (
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/protosize"
-	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/protoutil"
 )
 
 // Estimates of the memory that a tenant's clients occupy, including goroutine stacks and buffers.
@@ -196,10 +196,10 @@ func (c *unaryCall) decodeBounded(req any) error {
 		return c.decodeKV(kv)
 	}
 	m, ok := req.(proto.Message)
-	if !ok || !protosize.Expands(m) {
+	if !ok || !protoutil.Expands(m) {
 		return c.decode(req)
 	}
-	var encoded protosize.Encoded
+	var encoded protoutil.Encoded
 	if err := c.decode(encoded.Target()); err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (c *unaryCall) decodeKV(req *codec.Request) error {
 		if len(req.Raw) < usualTxnBytes/maxExpansion {
 			return true
 		}
-		if more := protosize.Overhead(req.Raw, req.Message); more > usualTxnBytes {
+		if more := protoutil.Overhead(req.Raw, req.Message); more > usualTxnBytes {
 			rejected = c.Charge(c.ctx, more, memlimit.ForCall)
 		}
 		return rejected == nil

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/gateway"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/net/buffers"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/protoutil"
 )
 
 const (
@@ -324,7 +324,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 // bufferBody reads up to limit bytes of a request's body into pooled memory, and returns their
 // number. r.Body still returns the whole body afterward. The HTTP server closes the original body.
 func bufferBody(r *http.Request, limit int64) (int64, error) {
-	start, err := mem.ReadAll(io.LimitReader(r.Body, limit), buffers.BufferPool)
+	start, err := mem.ReadAll(io.LimitReader(r.Body, limit), protoutil.BufferPool)
 	defer start.Free() // the reader below has its own references
 	if err != nil {
 		return 0, status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)

@@ -8,11 +8,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/protosize"
-	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/protoutil"
 )
 
 const (
@@ -73,10 +73,10 @@ type chargedStream struct {
 func (s *chargedStream) RecvMsg(m any) error {
 	s.request.Set(0)
 	// A message with lists can be much larger in memory, so it is charged before it is decoded.
-	var encoded protosize.Encoded
+	var encoded protoutil.Encoded
 	target := m
 	request, expands := m.(proto.Message)
-	if expands = expands && protosize.Expands(request); expands {
+	if expands = expands && protoutil.Expands(request); expands {
 		target = encoded.Target()
 	}
 	if err := s.ServerStream.RecvMsg(target); err != nil {

@@ -24,9 +24,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/feature/migrate"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
@@ -220,7 +220,7 @@ func withConn(ctx context.Context, c *trackedConn) context.Context {
 }
 
 func TestRequestIsChargedForItsDecodedSize(t *testing.T) {
-	f, _, conn := smallTenant(t, func(c *Config) { c.add(migrateservice.NewService(kvdpb.UnimplementedStandbyAdminServer{})) })
+	f, _, conn := smallTenant(t, func(c *Config) { c.add(migrate.NewService(kvdpb.UnimplementedStandbyAdminServer{})) })
 	send := func(users int) error {
 		req := &kvdpb.StandbyUsersRequest{Users: &kvdpb.AuthState{Users: make([]*kvdpb.AuthUser, users)}}
 		_, err := kvdpb.NewStandbyAdminClient(conn).Users(t.Context(), req)

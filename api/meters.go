@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -27,11 +27,11 @@ type meters struct {
 	unary, stream      versionCounts
 	// requests holds the latency histograms of the unary KV methods, indexed by method and then by
 	// outcome (0 for failure, 1 for success).
-	requests [numStats][2]*histogram.Histogram
+	requests [numStats][2]*timeutil.Histogram
 	// hash and hashRev are the durations of Maintenance.Hash and HashKV.
-	hash, hashRev *histogram.Histogram
+	hash, hashRev *timeutil.Histogram
 	// snapshot is the latency histogram of Maintenance.Snapshot.
-	snapshot *histogram.Histogram
+	snapshot *timeutil.Histogram
 	watches  watchMeters
 }
 
@@ -39,7 +39,7 @@ type meters struct {
 // responses with events, and perEvent is the same time divided by the number of events. control
 // covers responses to create and cancel requests, and progress covers progress notifications.
 type watchMeters struct {
-	events, perEvent, control, progress *histogram.Histogram
+	events, perEvent, control, progress *timeutil.Histogram
 }
 
 // The histogram buckets are the same as etcd's, except where noted.
@@ -63,14 +63,14 @@ func (m *meters) prepare() {
 	}, []string{"type", "name", "status"})
 	for stat := range m.requests {
 		for i := range m.requests[stat] {
-			m.requests[stat][i] = histogram.NewHistogram(lowestRequest, requestBuckets)
+			m.requests[stat][i] = timeutil.NewHistogram(lowestRequest, requestBuckets)
 		}
 	}
-	for _, h := range []**histogram.Histogram{&m.hash, &m.hashRev, &m.snapshot} {
-		*h = histogram.NewHistogram(lowestHash, hashBuckets)
+	for _, h := range []**timeutil.Histogram{&m.hash, &m.hashRev, &m.snapshot} {
+		*h = timeutil.NewHistogram(lowestHash, hashBuckets)
 	}
-	for _, h := range []**histogram.Histogram{&m.watches.events, &m.watches.perEvent, &m.watches.control, &m.watches.progress} {
-		*h = histogram.NewHistogram(lowestSend, sendBuckets)
+	for _, h := range []**timeutil.Histogram{&m.watches.events, &m.watches.perEvent, &m.watches.control, &m.watches.progress} {
+		*h = timeutil.NewHistogram(lowestSend, sendBuckets)
 	}
 }
 

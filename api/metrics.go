@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // registerMetrics registers the collectors of /metrics.
@@ -193,7 +193,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 	}
 	count(rangesDesc, c.s.stats.kv[statRange].begun.Load())
 	count(txnsDesc, c.s.stats.kv[statTxn].begun.Load())
-	for d, h := range map[*prometheus.Desc]*histogram.Histogram{
+	for d, h := range map[*prometheus.Desc]*timeutil.Histogram{
 		hashDesc: m.hash, hashRevDesc: m.hashRev, snapshotDesc: m.snapshot,
 		sendDesc: m.watches.events, sendEventDesc: m.watches.perEvent, sendCtlDesc: m.watches.control, sendIdleDesc: m.watches.progress,
 	} {
@@ -205,7 +205,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 }
 
 // Histogram converts a snapshot of a histogram to a metric in seconds.
-func Histogram(d *prometheus.Desc, s histogram.HistogramSnapshot, labels ...string) prometheus.Metric {
+func Histogram(d *prometheus.Desc, s timeutil.HistogramSnapshot, labels ...string) prometheus.Metric {
 	buckets := make(map[float64]uint64, len(s.Bounds))
 	for i, bound := range s.Bounds {
 		buckets[bound.Seconds()] = s.Cumulative[i]

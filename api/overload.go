@@ -10,10 +10,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/api/check"
-	"github.com/kvd-io/kvd/internal/admission/overload"
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/check"
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 // revocationCost is about how many requests to shards it takes to revoke a lease with a key.
@@ -21,11 +21,11 @@ const revocationCost = 8
 
 // shedders detect overloads. Revocations wait in a queue of their own, so they can time out while
 // all other writes are prompt. Only rejecting grants relieves that queue.
-type shedders struct{ writes, revocations *overload.Shedder }
+type shedders struct{ writes, revocations *admission.Shedder }
 
 func newShedders(timeout time.Duration, log *zap.Logger) shedders {
-	create := func(name string, minBacklog int64) *overload.Shedder {
-		return overload.NewShedder(overload.ShedderConfig{
+	create := func(name string, minBacklog int64) *admission.Shedder {
+		return admission.NewShedder(admission.ShedderConfig{
 			MinBacklog: minBacklog, Timeout: timeout, Short: pressure.Short, Logger: log.With(zap.String("backlog", name)),
 		})
 	}
@@ -62,13 +62,13 @@ func (s *Server) shed(ctx context.Context, method string) error {
 }
 
 // beginWrite counts a request toward the member's backlog, unless it only reads.
-func (s *kvServer) beginWrite(m proto.Message) overload.ShedderWrite {
+func (s *kvServer) beginWrite(m proto.Message) admission.ShedderWrite {
 	switch m := m.(type) {
 	case *pb.RangeRequest:
-		return overload.ShedderWrite{}
+		return admission.ShedderWrite{}
 	case *pb.TxnRequest:
 		if check.ReadOnly(m) {
-			return overload.ShedderWrite{}
+			return admission.ShedderWrite{}
 		}
 	}
 	return s.writes.Begin()

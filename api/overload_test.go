@@ -13,13 +13,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/tap"
 
-	"github.com/kvd-io/kvd/internal/admission/overload"
+	"github.com/kvd-io/kvd/admission"
 )
 
 // beginBacklog begins many writes. It returns a function that ends half of them late, every second
 // one with a timeout.
-func beginBacklog(t *testing.T, s *overload.Shedder) (timeOut func()) {
-	backlog := make([]overload.ShedderWrite, 1000)
+func beginBacklog(t *testing.T, s *admission.Shedder) (timeOut func()) {
+	backlog := make([]admission.ShedderWrite, 1000)
 	for i := range backlog {
 		backlog[i] = s.Begin()
 	}

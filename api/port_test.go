@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 func closedListener(t testing.TB) net.Listener {
@@ -31,7 +31,7 @@ func closedListener(t testing.TB) net.Listener {
 
 // certificate returns a self-signed certificate for loopback, and a pool that trusts it.
 func certificate(t testing.TB, name string) (tls.Certificate, *x509.CertPool) {
-	c := testcert.NewCA(t, name, "127.0.0.1")
+	c := testutil.NewCA(t, name, "127.0.0.1")
 	return c.Certificate, c.Pool
 }
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/memlimit"
 )
 
 // ResponseBytes returns the memory that the cluster's responses hold while they are built and sent.

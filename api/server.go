@@ -23,12 +23,11 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/tap"
 
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/api/inner"
-	"github.com/kvd-io/kvd/api/usage"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/feature/diagnostics/usage"
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/memlimit"
 )
 
 const (
@@ -73,7 +72,7 @@ type Server struct {
 	routeQueries atomic.Int64
 	started      atomic.Bool
 	// inner holds the services that the Lock and Election servers call in process.
-	inner      *inner.LocalServices
+	inner      *LocalServices
 	health     *health.Server
 	httpServer *http.Server
 	metrics    *http.Server
@@ -157,8 +156,8 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// openHTTP creates the HTTP servers. For the host cluster, NewLocalServices calls it. For a tenant, Server.Take
-// calls it on demand.
+// openHTTP creates the HTTP servers. For the host cluster, NewLocalServices calls it. For a tenant,
+// Server.Take calls it on demand.
 func (s *Server) openHTTP() (err error) {
 	if err := s.registerMetrics(); err != nil {
 		return err
@@ -281,7 +280,7 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 
 func (s *Server) register() {
 	h := headers{member: s.cfg.Member, cluster: s.cfg.Cluster, returned: new(atomic.Int64)}
-	s.inner = inner.NewLocalServices(codec.Codec{}, s.unaryInterceptors(), s.streamInterceptors())
+	s.inner = NewLocalServices(codec.Codec{}, s.unaryInterceptors(), s.streamInterceptors())
 	outer := grpc.ServiceRegistrar(s.grpc)
 	if s.memory != nil {
 		outer = chargedRegistrar{s.grpc, s.memory}

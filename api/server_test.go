@@ -23,8 +23,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/feature"
-	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
+	"github.com/kvd-io/kvd/feature"
+	"github.com/kvd-io/kvd/feature/diagnostics"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -351,7 +351,7 @@ func TestShardAdminListsAndSplitsShards(t *testing.T) {
 
 func TestHealthVersionAndMetricsEndpointsReportMemberState(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
-		withDebug(c, diagnosticsservice.DebugConfig{Pprof: true})
+		withDebug(c, diagnostics.DebugConfig{Pprof: true})
 		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": doNothing, "serializable_read": doNothing}})
 	})
 	get := func(path string) (int, string) {

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/api/busy"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/base/slowest"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/feature/diagnostics/usage"
+	"github.com/kvd-io/kvd/internal/logging"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -36,7 +36,7 @@ type slowLog struct {
 	// after is the duration above which a request is logged as slow. 0 disables the warnings.
 	after time.Duration
 	// recent keeps the slowest recent requests, and user returns the user of a request.
-	recent *slowest.SlowestList[*kvdpb.SlowRequest]
+	recent *logging.SlowestList[*kvdpb.SlowRequest]
 	user   func(ctx context.Context) string
 	// These fields limit the rate of warnings. The field second is the current Unix time in
 	// seconds, and count is the number of warnings within that second. omitted is the number of
@@ -67,7 +67,7 @@ type execution struct {
 
 func (l *slowLog) done(ctx context.Context, c slowCall) {
 	if now := c.began.Add(c.took); l.recent.Wants(c.took, now) {
-		l.recent.Add(slowest.SlowestEntry[*kvdpb.SlowRequest]{At: now, Took: c.took, What: l.describe(ctx, c)})
+		l.recent.Add(logging.SlowestEntry[*kvdpb.SlowRequest]{At: now, Took: c.took, What: l.describe(ctx, c)})
 	}
 	level := zap.DebugLevel
 	if l.after > 0 && c.took > l.after {
@@ -130,7 +130,7 @@ func (l *slowLog) describe(ctx context.Context, c slowCall) *kvdpb.SlowRequest {
 		Shard: c.by.shard, OwnerMemberId: c.by.member, Revision: c.by.revision,
 	}
 	s.Key, s.RangeEnd = truncateKey(admission.FirstKey(c.req)), truncateKey(rangeEnd(c.req))
-	s.Client = busy.Remote(ctx)
+	s.Client = usage.Remote(ctx)
 	if l.user != nil {
 		s.User = l.user(ctx)
 	}

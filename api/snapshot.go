@@ -14,7 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/shard/crossshard"
 )
 
 // snapshotChunk is the number of data bytes in one snapshot message. It is larger than etcd's 32

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // callStat identifies one of the unary KV methods, whose hand-written handlers bypass the
@@ -39,7 +39,7 @@ type methodStats struct {
 	begun, received, sent atomic.Uint64
 	ended                 [numCodes]atomic.Uint64
 	// durations is nil unless Config.Histograms is set.
-	durations *histogram.Histogram
+	durations *timeutil.Histogram
 	// waits is set for a method that is expected to block, and so is never logged as slow. See
 	// feature.Policy.Waits.
 	waits bool
@@ -89,7 +89,7 @@ func (s *callStats) prepare(services map[string]grpc.ServiceInfo, p policies, hi
 			stats := &methodStats{service: service, name: m.Name, kind: methodKind(m)}
 			stats.waits = p.of(stats.full()).Waits
 			if histograms {
-				stats.durations = histogram.NewHistogram(lowestCall, callBuckets)
+				stats.durations = timeutil.NewHistogram(lowestCall, callBuckets)
 			}
 			s.all[stats.full()] = stats
 		}

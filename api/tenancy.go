@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // Tenancy configures a server for multi-tenancy, either as the host cluster or as a tenant.
@@ -105,7 +105,7 @@ func (t Tenancy) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 // request. The console and kvctl use the header to tell which tenant they are connected to.
 func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if info.FullMethod == pb.Cluster_MemberList_FullMethodName {
-		_ = grpc.SetHeader(ctx, metadata.Pairs(suggest.TenantHeader, t.Name())) // fails only if the call has ended
+		_ = grpc.SetHeader(ctx, metadata.Pairs(textutil.TenantHeader, t.Name())) // fails only if the call has ended
 	}
 	return handler(ctx, req)
 }

@@ -15,12 +15,12 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/api/busy"
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/feature/diagnostics/usage"
+	"github.com/kvd-io/kvd/internal/reqctx"
+	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -50,7 +50,7 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 	}
 	ws := s.watcher.NewStream()
 	defer ws.Close()
-	guarded := &guardedStream{stream: ws, ctx: ctx, end: cancel, client: busy.Remote(ctx)}
+	guarded := &guardedStream{stream: ws, ctx: ctx, end: cancel, client: usage.Remote(ctx)}
 	ws.Label(guarded.client, "")
 	s.streams.add(guarded)
 	defer s.streams.remove(guarded)
@@ -268,6 +268,6 @@ func (q *watchQueue) run() {
 		q.handle(batch)
 		q.mu.Lock()
 		q.mu.bytes -= bytes
-		notify.Wake(q.handled)
+		syncutil.Wake(q.handled)
 	}
 }

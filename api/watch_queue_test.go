@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/watch"
 )

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -29,7 +29,7 @@ func (s *Service) caller(ctx context.Context, rules *Rules) (*Caller, error) {
 		return rules.Named(""), nil
 	}
 	token, ok := tokenOf(ctx)
-	if !ok && remote.IsAdministrator(ctx) {
+	if !ok && reqctx.IsAdministrator(ctx) {
 		return rules.Named(authstate.Root), nil
 	}
 	if !ok {
@@ -158,7 +158,7 @@ func Writer(ctx context.Context) writers.Writer {
 		w.Socket = true
 	default:
 		// The address of a JSON gateway client may be unknown.
-		w.Address, _ = netip.ParseAddr(remote.RemoteAddress(ctx))
+		w.Address, _ = netip.ParseAddr(reqctx.RemoteAddress(ctx))
 	}
 	return w
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/net/certfile"
+	"github.com/kvd-io/kvd/internal/certfile"
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 

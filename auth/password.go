@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/passwordhash"
+	"github.com/kvd-io/kvd/internal/passwords"
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
@@ -120,7 +120,7 @@ func (h *hasher) matches(ctx context.Context, hash []byte, password string) (ok 
 		compared = h.decoy
 	}
 	err = h.turn(ctx, func(yield func() error) (err error) {
-		ok, err = passwordhash.Matches(compared, password, h.cost, yield)
+		ok, err = passwords.Matches(compared, password, h.cost, yield)
 		return err
 	})
 	return ok && hash != nil, err
@@ -132,7 +132,7 @@ func (s *Service) passwordHash(state *authstate.State, name string) []byte {
 	if u == nil || u.NoPassword || len(u.PasswordHash) == 0 {
 		return nil
 	}
-	if cost, limit := passwordhash.HashCost(u.PasswordHash), passwordhash.MaxHashCost(s.hasher.cost); cost > limit {
+	if cost, limit := passwords.HashCost(u.PasswordHash), passwords.MaxHashCost(s.hasher.cost); cost > limit {
 		s.log.Warn("rejected a login, because the user's password hash takes too long to check: set the password again",
 			zap.String("user", name), zap.Int("bcrypt-cost", cost), zap.Int("max-bcrypt-cost", limit))
 		return nil

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/reqctx"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -43,7 +43,8 @@ const (
 type Placement interface {
 	// Auth returns the users and roles that this member has applied.
 	Auth() *authstate.State
-	// Current queries the sequencer. The result has the current auth version in Reading.AuthVersion.
+	// Current queries the sequencer. The result has the current auth version in
+	// Reading.AuthVersion.
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier waits until this member has applied every change that completed before the call.
 	Barrier(ctx context.Context) error
@@ -212,7 +213,7 @@ func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx con
 
 func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
 	until := s.cfg.Now().Add(s.cfg.RequestTimeout)
-	delay := backoff.NewBackoff(recheckFirst, recheckMax)
+	delay := timeutil.NewBackoff(recheckFirst, recheckMax)
 	for {
 		changed := s.News()
 		rules := s.Rules()

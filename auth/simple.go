@@ -16,7 +16,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
@@ -106,10 +106,10 @@ func (s *simpleTokens) user(state *authstate.State, token string) (string, uint6
 		return "", 0, false
 	}
 	end := t.end.Load()
-	if monotime.MonoOf(now) >= end {
+	if timeutil.MonoOf(now) >= end {
 		return "", 0, false
 	}
-	if next := monotime.MonoOf(now.Add(s.ttl)); next >= end+int64(extendStep) {
+	if next := timeutil.MonoOf(now.Add(s.ttl)); next >= end+int64(extendStep) {
 		t.end.CompareAndSwap(end, next)
 	}
 	return t.user, state.Revision(), true
@@ -144,12 +144,12 @@ func (s *simpleTokens) verify(state *authstate.State, token string, now time.Tim
 	copy(t.secret[:], state.Secret())
 	// Cap the remaining lifetime at the TTL, so that a token does not last longer on a member whose
 	// clock is behind the issuing member's.
-	t.end.Store(monotime.MonoOf(now.Add(min(time.UnixMilli(int64(issued)).Add(s.ttl).Sub(now), s.ttl))))
+	t.end.Store(timeutil.MonoOf(now.Add(min(time.UnixMilli(int64(issued)).Add(s.ttl).Sub(now), s.ttl))))
 	return t
 }
 
 func (s *simpleTokens) remember(token string, t *simpleToken, now time.Time) {
-	if monotime.MonoOf(now) >= t.end.Load() {
+	if timeutil.MonoOf(now) >= t.end.Load() {
 		return
 	}
 	s.mu.Lock()
@@ -173,5 +173,5 @@ func (s *simpleTokens) sweep() {
 }
 
 func (s *simpleTokens) sweepLocked(now time.Time) {
-	maps.DeleteFunc(s.inUse, func(_ string, t *simpleToken) bool { return monotime.MonoOf(now) >= t.end.Load() })
+	maps.DeleteFunc(s.inUse, func(_ string, t *simpleToken) bool { return timeutil.MonoOf(now) >= t.end.Load() })
 }

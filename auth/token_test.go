@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -99,7 +99,7 @@ func TestSimpleTokenCacheEvictsOneTokenWhenFull(t *testing.T) {
 	s := newSimpleTokens(time.Minute, clock.Now)
 	for i := range maxInUse {
 		live := &simpleToken{}
-		live.end.Store(monotime.MonoOf(clock.now.Add(time.Hour)))
+		live.end.Store(timeutil.MonoOf(clock.now.Add(time.Hour)))
 		s.inUse[strconv.Itoa(i)] = live
 	}
 	require.Len(t, s.inUse, maxInUse)

@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/crossshard"
 )
 
 // noQuorumSuffix is appended to the version of a snapshot that was saved without a quorum. etcdctl
@@ -46,7 +46,7 @@ func (s *Saver) shardLacksQuorum() bool {
 // unless that would leave a cross-shard transaction incomplete. As a result, some shards in the
 // snapshot may be more up to date than others.
 func (s *Saver) pinSurvivors(ctx context.Context) (*pinned, error) {
-	delays := backoff.NewBackoff(retryMax/4, retryMax)
+	delays := timeutil.NewBackoff(retryMax/4, retryMax)
 	for attempt := 1; ; attempt++ {
 		v := &salvage{Saver: s, pinned: &pinned{alone: true}}
 		err := v.pin(ctx)

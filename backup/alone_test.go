@@ -16,8 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -26,6 +24,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -154,7 +153,7 @@ func (s *survivor) stage(id uint64, packed bool) {
 	}
 	for _, key := range [][]byte{keyspace.Min(), userKey("m")} {
 		if packed {
-			part.PackedParticipants = partlist.AppendPart(part.PackedParticipants, partlist.Participant{Key: key})
+			part.PackedParticipants = crossshard.AppendPart(part.PackedParticipants, crossshard.Participant{Key: key})
 		} else {
 			part.Participants = append(part.Participants, &kvdpb.KeySpan{Start: key})
 		}

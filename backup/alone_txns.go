@@ -9,13 +9,12 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
@@ -28,7 +27,7 @@ type shardTxns struct {
 	// read from this shard. A shard applies revisions in order, so the replica has all writes up to
 	// it.
 	revision int64
-	// commits and forgotten are those of rafttail.TailCopy, if the pinned replica is such a copy.
+	// commits and forgotten are those of TailCopy, if the pinned replica is such a copy.
 	commits   []crossshard.Commit
 	forgotten int64
 }
@@ -57,7 +56,7 @@ func (s *shardTxns) proto() *kvdpb.SurvivorState {
 		Revision: s.revision, Records: slices.Collect(maps.Values(s.Records)), Commits: encodeCommits(s.commits), ForgottenRevision: s.forgotten,
 	}
 	for _, p := range s.Prepared {
-		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: partlist.PartSpans(p)}
+		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: crossshard.PartSpans(p)}
 		if p.Staged != nil {
 			brief.Staged = &kvdpb.StagedWrites{FirstRevision: p.Staged.FirstRevision, LastRevision: p.Staged.LastRevision}
 		}
@@ -144,7 +143,7 @@ func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *survivingTxns 
 		}
 		for id, p := range s.Prepared {
 			unstaged := func(part *kvdpb.KeySpan) bool { return x.shardOf(part.GetStart()).Prepared[id] == nil }
-			if p.Staged != nil && !slices.ContainsFunc(partlist.PartSpans(p), unstaged) {
+			if p.Staged != nil && !slices.ContainsFunc(crossshard.PartSpans(p), unstaged) {
 				x.commits[id] = crossshard.CommitOf(p, p.Staged.LastRevision)
 			}
 		}

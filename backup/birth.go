@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -28,8 +28,8 @@ type Bootstrap struct {
 	SeparateWAL bool
 }
 
-// ReadBootstrap reads the bootstrap state that a restore wrote to a data directory. It returns nil if
-// the directory was not created by a restore.
+// ReadBootstrap reads the bootstrap state that a restore wrote to a data directory. It returns nil
+// if the directory was not created by a restore.
 func ReadBootstrap(dir string) (*Bootstrap, error) {
 	path := filepath.Join(dir, bootstrapFileName)
 	info, err := os.Stat(path)
@@ -64,7 +64,7 @@ func writeBootstrapFile(dir string, c *clusterstate.Cluster, separateWAL bool) e
 	if err != nil {
 		return fmt.Errorf("encode the cluster's bootstrap file: %w", err)
 	}
-	if err := durable.WriteAtomically(filepath.Join(dir, bootstrapFileName), b); err != nil {
+	if err := diskutil.WriteAtomically(filepath.Join(dir, bootstrapFileName), b); err != nil {
 		return fmt.Errorf("write the cluster's bootstrap file: %w", err)
 	}
 	return nil

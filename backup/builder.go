@@ -14,10 +14,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/internal/activity"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -80,7 +80,7 @@ func (b *builder) fill(ctx context.Context, dir string) error {
 	if err := b.stores(ctx, shards); err != nil {
 		return err
 	}
-	if err := durable.SyncDir(shards); err != nil {
+	if err := diskutil.SyncDir(shards); err != nil {
 		return fmt.Errorf("sync directory of the shards: %w", err)
 	}
 	return writeBootstrapFile(dir, b.cluster, b.cfg.WALDir != "")
@@ -103,7 +103,7 @@ func (b *builder) makeWAL() error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("wal-dir: %w", err)
 	}
-	return durable.SyncDir(filepath.Dir(dir))
+	return diskutil.SyncDir(filepath.Dir(dir))
 }
 
 // stores builds the stores of this member's replicas.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/backup/extsort"
+	"github.com/kvd-io/kvd/internal/extsort"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -14,8 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -65,7 +64,7 @@ func (p *pinned) close() {
 // shard. It retries for up to pinTimeout. The view stays readable until ctx ends.
 func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
-	for delays := backoff.NewBackoff(retryFirst, retryMax); ; {
+	for delays := timeutil.NewBackoff(retryFirst, retryMax); ; {
 		if s.cfg.Alone() {
 			return s.pinSurvivors(ctx)
 		}

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -89,7 +89,7 @@ func (r *storeReader) readShard(ctx context.Context, shard uint64, src source) e
 // reopen pins a replica of the shard that now holds the key start. It retries for up to pinTimeout.
 func (r *storeReader) reopen(ctx context.Context, start []byte) (source, error) {
 	deadline := time.Now().Add(pinTimeout)
-	for delays := backoff.NewBackoff(retryFirst, retryMax); ; {
+	for delays := timeutil.NewBackoff(retryFirst, retryMax); ; {
 		src, err := r.tryReopen(ctx, start)
 		if err == nil || time.Now().After(deadline) || !delays.Wait(ctx) {
 			return src, err

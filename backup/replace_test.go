@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/datadir"
 )
 
 func TestRestoreReplacesExistingDirectory(t *testing.T) {

@@ -16,10 +16,10 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/internal/activity"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -111,9 +111,9 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	return s.restored(c, me.Id), nil
 }
 
-// RestoreTenantMember is like Restore, but restores one of a tenant's initial members. The data directory
-// must exist, and must not be used until RestoreTenantMember returns. It uses the fields File, DataDir,
-// SkipHashCheck, BumpRevision and Logger of cfg.
+// RestoreTenantMember is like Restore, but restores one of a tenant's initial members. The data
+// directory must exist, and must not be used until RestoreTenantMember returns. It uses the fields
+// File, DataDir, SkipHashCheck, BumpRevision and Logger of cfg.
 func RestoreTenantMember(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
 	cfg.ShardBytes = legacyShardBytes
 	return cfg.restoreMember(ctx, member, func(s *survey) (*clusterstate.Cluster, error) {
@@ -360,5 +360,5 @@ func (r *replacedDir) rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return durable.SyncDir(filepath.Dir(r.aside))
+	return diskutil.SyncDir(filepath.Dir(r.aside))
 }

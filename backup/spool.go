@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/backup/extsort"
-	"github.com/kvd-io/kvd/internal/disk/scratch"
+	"github.com/kvd-io/kvd/internal/diskutil"
+	"github.com/kvd-io/kvd/internal/extsort"
 )
 
 // mergeBytes is the memory for read buffers that a snapshot holds while a client downloads it.
@@ -83,7 +83,7 @@ func (spare spareSpace) Allow(bytes int64) error {
 	return noSpaceError{}
 }
 
-// noSpaceError is scratch.ErrNoSpace with advice and a gRPC code.
+// noSpaceError is diskutil.ErrNoSpace with advice and a gRPC code.
 type noSpaceError struct{}
 
 func (noSpaceError) Error() string {
@@ -92,7 +92,7 @@ func (noSpaceError) Error() string {
 		"which sorts nothing on disk if the setting backup-format is compressed"
 }
 
-func (noSpaceError) Unwrap() error { return scratch.ErrNoSpace }
+func (noSpaceError) Unwrap() error { return diskutil.ErrNoSpace }
 
 // GRPCStatus returns the status that a client receives.
 func (e noSpaceError) GRPCStatus() *status.Status {

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/base/activity"
+	"github.com/kvd-io/kvd/internal/activity"
 )
 
 // survey summarizes a full scan of a snapshot file.

@@ -10,7 +10,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/backup/internal/rafttail"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -65,7 +64,7 @@ func (s *Saver) openWholeLog(ctx context.Context, r *shard.Replica, w pinRequest
 	if err := s.makeDir(); err != nil {
 		return nil, err
 	}
-	tail, err := rafttail.ApplyRaftTail(ctx, s.cfg.Replicas, r, s.cfg.Dir)
+	tail, err := ApplyRaftTail(ctx, s.cfg.Replicas, r, s.cfg.Dir)
 	if tail == nil {
 		return nil, err
 	}

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/net/freeport"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/netutil"
 	"github.com/kvd-io/kvd/server"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 // Config configures a member.
@@ -134,7 +134,7 @@ func choosePorts(cfg *config.Config) error {
 	told := func(flags ...string) bool {
 		return slices.ContainsFunc(flags, cfg.Explicit)
 	}
-	ports, err := freeport.FindFreePorts(0, 0)
+	ports, err := netutil.FindFreePorts(0, 0)
 	if err != nil {
 		return err
 	}

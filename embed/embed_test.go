@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 // testTimeout limits each wait. Only a failing test waits this long.
@@ -76,7 +76,7 @@ func TestRestartOnNewPortsKeepsData(t *testing.T) {
 
 // Start does not wait for quorum, so one goroutine can start all members of a cluster.
 func TestTwoMembersInOneProcessFormACluster(t *testing.T) {
-	a, b := loopback.LoopbackAddress(t), loopback.LoopbackAddress(t)
+	a, b := testutil.LoopbackAddress(t), testutil.LoopbackAddress(t)
 	var members []*Member
 	for name, peer := range map[string]string{"a": a, "b": b} {
 		url := "http://" + peer
@@ -94,10 +94,10 @@ func TestTwoMembersInOneProcessFormACluster(t *testing.T) {
 }
 
 func TestCloseStopsMemberThatIsWaitingForQuorum(t *testing.T) {
-	peer := "http://" + loopback.LoopbackAddress(t)
+	peer := "http://" + testutil.LoopbackAddress(t)
 	m := started(t, Config{DataDir: t.TempDir(), Flags: []string{
 		"--name=a", "--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer,
-		"--initial-cluster=a=" + peer + ",b=http://" + loopback.LoopbackAddress(t), // member b never starts
+		"--initial-cluster=a=" + peer + ",b=http://" + testutil.LoopbackAddress(t), // member b never starts
 	}})
 	m.Close()
 	require.NoError(t, m.Err())

@@ -12,9 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -62,7 +61,7 @@ func (m *Manager) tryEnd(r *revocation) (done bool) {
 		return false
 	}
 	m.logFailure(r.id, r.attempts, time.Since(r.began), err)
-	return !timeutil.Sleep(m.ctx, backoff.BackoffDelay(endRetryFirst, endRetryMax, r.attempts-1))
+	return !timeutil.Sleep(m.ctx, timeutil.BackoffDelay(endRetryFirst, endRetryMax, r.attempts-1))
 }
 
 // logFailure logs a failed attempt to delete a lease. It logs at debug level, or as a warning once

@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -293,7 +293,7 @@ func sortedKeys(keys [][]byte) [][]byte {
 // fit into the memory budget, unless an administrator of the host cluster imports it.
 func (m *Manager) Take(ctx context.Context, id, ttl int64, auth uint64) error {
 	_, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Take{
-		Take: &kvdpb.LeaseTake{Id: id, Ttl: ttl, Auth: auth, Exempt: remote.IsAdministrator(ctx)}}})
+		Take: &kvdpb.LeaseTake{Id: id, Ttl: ttl, Auth: auth, Exempt: reqctx.IsAdministrator(ctx)}}})
 	return err
 }
 

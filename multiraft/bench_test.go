@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 // counter is a minimal state machine, so that benchmarks measure only Raft.
@@ -52,7 +52,7 @@ func benchmarkPropose(b *testing.B, size, groups, depth int) {
 	b.Cleanup(cancel)
 	latencies := make([][]time.Duration, groups)
 	b.ResetTimer()
-	begin := process.CPUTime()
+	begin := pressure.CPUTime()
 	var wg sync.WaitGroup
 	for g := range groups {
 		wg.Go(func() {
@@ -100,7 +100,7 @@ func benchmarkPropose(b *testing.B, size, groups, depth int) {
 		all = append(all, l...)
 	}
 	sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
-	b.ReportMetric(float64((process.CPUTime()-begin).Microseconds())/float64(b.N), "cpu-us/op")
+	b.ReportMetric(float64((pressure.CPUTime()-begin).Microseconds())/float64(b.N), "cpu-us/op")
 	b.ReportMetric(float64(all[len(all)/2].Microseconds()), "p50-us")
 	b.ReportMetric(float64(all[len(all)*99/100].Microseconds()), "p99-us")
 }
@@ -156,11 +156,11 @@ func benchmarkIdle(b *testing.B, all bool) {
 	}
 	eventually(b, "they count as idle", func() bool { return all || c.nodes[0].host.filters.Withheld.Load() > 10*groups })
 	b.ResetTimer()
-	begin, first := process.CPUTime(), beats()
+	begin, first := pressure.CPUTime(), beats()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for beats()-first < b.N {
 		<-tick.C
 	}
-	b.ReportMetric(float64((process.CPUTime()-begin).Microseconds())/float64((beats()-first)*groups), "cpu-us/group/heartbeat")
+	b.ReportMetric(float64((pressure.CPUTime()-begin).Microseconds())/float64((beats()-first)*groups), "cpu-us/group/heartbeat")
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
@@ -67,7 +67,7 @@ func (r *replica) campaign(l *leadership) error {
 // leader is deposed later.
 func (h *Host) campaignAtStart(r *replica) {
 	deadline := time.Now().Add(10 * h.cfg.Election)
-	delay := backoff.NewBackoff(minCampaignBackoff, h.cfg.Election/2)
+	delay := timeutil.NewBackoff(minCampaignBackoff, h.cfg.Election/2)
 	var step func()
 	step = func() {
 		if r.elected.Load() || h.ctx.Err() != nil || h.replica(r.shard) != r || time.Now().After(deadline) {
@@ -96,7 +96,7 @@ func (h *Host) retryTransfer(shard uint64) {
 		return
 	}
 	deadline := time.Now().Add(h.cfg.Election / 2)
-	retry(backoff.NewBackoff(minCampaignBackoff, h.cfg.Election), func() (again bool) {
+	retry(timeutil.NewBackoff(minCampaignBackoff, h.cfg.Election), func() (again bool) {
 		return r.leader.Load() == before && h.ctx.Err() == nil && h.replica(shard) == r &&
 			time.Now().Before(deadline) && r.campaign(before) == nil
 	})
@@ -153,7 +153,7 @@ func (h *Host) announceRestarts() {
 // group has a leader or a later term, or after two election timeouts.
 func (h *Host) reclaimLeadership(r *replica, term uint64) {
 	deadline := h.clock.ticks.Load() + 2*h.cfg.electionTicks()
-	retry(backoff.NewBackoff(h.cfg.tick()/8, h.cfg.tick()), func() (again bool) {
+	retry(timeutil.NewBackoff(h.cfg.tick()/8, h.cfg.tick()), func() (again bool) {
 		now := h.clock.ticks.Load()
 		if l := r.leader.Load(); r.elected.Load() || l != nil && l.Term > term || r.stopped.Load() || now > deadline {
 			return false

@@ -8,9 +8,9 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft/inside"
-	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
+	"github.com/kvd-io/kvd/multiraft/quiesce"
 )
 
 // phases is the number of time slots into which each Raft tick interval is divided. The host

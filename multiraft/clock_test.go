@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/multiraft/inside"
-	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
+	"github.com/kvd-io/kvd/multiraft/quiesce"
 )
 
 // tenantShard returns a shard ID that belongs to the tenant with the given number.

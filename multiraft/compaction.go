@@ -10,8 +10,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
@@ -88,7 +88,7 @@ func (c *compactor) check() {
 	if c.bytes() <= c.threshold.Load() {
 		return
 	}
-	notify.Wake(c.wake)
+	syncutil.Wake(c.wake)
 }
 
 // run compacts one log at a time until the host closes.

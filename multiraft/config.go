@@ -13,10 +13,10 @@ import (
 	"github.com/lni/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/disk/transfer"
-	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/multiraft/quiesce"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -114,8 +114,8 @@ type Config struct {
 	//     member.
 	OnFatal func(error)
 	// FS is the file system of the Raft log. Nil means the operating system's file system. The
-	// callback AwaitSnapshotSpace is called before each snapshot, and blocks until the disk has space for small
-	// files.
+	// callback AwaitSnapshotSpace is called before each snapshot, and blocks until the disk has
+	// space for small files.
 	FS                 logstore.FS
 	AwaitSnapshotSpace func()
 	// AwaitSpace and AwaitDescriptor are called when an operation on one of Dragonboat's own files

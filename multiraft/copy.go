@@ -12,8 +12,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/transfer"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

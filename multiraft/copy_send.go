@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/transfer"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -125,7 +124,7 @@ func (c *copier) send(member uint64, ref reference, chunks []raftpb.Chunk) {
 	defer c.backingOff.Add(-1)
 	if c.backingOff.Add(1) <= maxBackingOff {
 		// With a fixed delay, the pause for a checkpoint could always go to the same receiver.
-		delay := backoff.BackoffDelay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1)))
+		delay := timeutil.BackoffDelay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1)))
 		timeutil.Sleep(r.ctx, delay-rand.N(delay/2))
 	}
 }
@@ -149,7 +148,7 @@ func (c *copier) offer(r *replica, o *hold, chunks []raftpb.Chunk) error {
 		offer.Chunks = append(offer.Chunks, b)
 	}
 	serve := func(s *transfer.Source) { r.holds.update(o, func() error { o.source = s; return nil }) }
-	for delay := backoff.NewBackoff(firstCopyRetry, maxOfferRetry); ; {
+	for delay := timeutil.NewBackoff(firstCopyRetry, maxOfferRetry); ; {
 		conn, err := c.h.cfg.Mesh.Conn(o.member)
 		if err != nil {
 			return err

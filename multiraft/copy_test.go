@@ -18,7 +18,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/disk/transfer"
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

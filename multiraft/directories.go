@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
@@ -52,8 +52,8 @@ func (c *Config) logs() logstore.Options {
 	return opts
 }
 
-// checkIdentityExists returns ErrLogLost if the directory has been used before, but its raft.json file
-// is missing. It also fails if a directory of the log exists without that file.
+// checkIdentityExists returns ErrLogLost if the directory has been used before, but its raft.json
+// file is missing. It also fails if a directory of the log exists without that file.
 func (c *Config) checkIdentityExists() error {
 	path := filepath.Join(c.Dir, identityFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -128,7 +128,7 @@ func tie(c *Config) error {
 		{filepath.Join(c.WALDir, entriesElement, tieFile), id},
 		{filepath.Join(c.Dir, tieFile), id},
 	} {
-		if err := durable.WriteAtomically(file.path, []byte(file.text+"\n")); err != nil {
+		if err := diskutil.WriteAtomically(file.path, []byte(file.text+"\n")); err != nil {
 			return err
 		}
 	}

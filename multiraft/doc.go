@@ -49,7 +49,7 @@
 // # Replica copies
 //
 // A replica that needs entries which the leader's log no longer has gets a copy of the state. A
-// shard is copied as files (package internal/disk/transfer):
+// shard is copied as files (package internal/transfer):
 //
 //  1. The leader begins a checkpoint. The Raft snapshot holds only a reference to it.
 //  2. The transport holds the snapshot back, completes the checkpoint while the leader continues to

@@ -49,9 +49,9 @@ func checkMessage(m *raftpb.Message) error {
 		raftpb.HeartbeatResp, raftpb.ReadIndex, raftpb.ReadIndexResp, raftpb.SnapshotReceived, raftpb.LeaderTransfer, raftpb.TimeoutNow,
 		raftpb.RequestPreVote, raftpb.RequestPreVoteResp:
 	default:
-		// Reject all other types: Raft's local message types, Dragonboat's quiescence and rate limit
-		// messages (which kvd never uses), and snapshots (which arrive as chunks on a separate
-		// stream).
+		// Reject all other types: Raft's local message types, Dragonboat's quiescence and rate
+		// limit messages (which kvd never uses), and snapshots (which arrive as chunks on a
+		// separate stream).
 		return fmt.Errorf("%w: type %d", errBatch, m.Type)
 	}
 	if !raftpb.IsEmptySnapshot(m.Snapshot) {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // truncatePoll is how often TruncateLog checks whether Dragonboat has truncated the log.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // dispatcher delivers Dragonboat's events to the callbacks on a separate goroutine, because
@@ -55,7 +55,7 @@ func (d *dispatcher) pushLeader(e LeaderEvent) {
 	}
 	d.mu.leaders[e.Shard] = e
 	d.mu.Unlock()
-	notify.Wake(d.wake)
+	syncutil.Wake(d.wake)
 }
 
 func (d *dispatcher) pushReplica(e ReplicaEvent) {
@@ -70,7 +70,7 @@ func (d *dispatcher) pushReplica(e ReplicaEvent) {
 		d.mu.events = append(d.mu.events, e)
 	}
 	d.mu.Unlock()
-	notify.Wake(d.wake)
+	syncutil.Wake(d.wake)
 }
 
 func (d *dispatcher) run() {

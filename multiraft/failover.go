@@ -8,7 +8,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
@@ -106,7 +106,7 @@ func (f *failover) suspect(member uint64, o *outage) {
 	f.mu.Lock()
 	addOutage(f.mu.suspects, member, o)
 	f.mu.Unlock()
-	notify.Wake(f.wake)
+	syncutil.Wake(f.wake)
 }
 
 // addOutage keeps one outage per member. A lost connection takes precedence over silence, because

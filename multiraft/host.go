@@ -14,10 +14,10 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/multiraft/filter"
 	"github.com/kvd-io/kvd/multiraft/inside"
-	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -80,8 +80,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 	}
 	h = &Host{cfg: cfg, log: cfg.Logger, markers: filepath.Join(cfg.Dir, "nonvoting")}
-	h.end = func(err error) { process.ExitProcess(h.log, h.cfg.OnFatal, err) }
-	h.counters.applies = histogram.NewHistogram(lowestApply, applyBuckets)
+	h.end = func(err error) { pressure.ExitProcess(h.log, h.cfg.OnFatal, err) }
+	h.counters.applies = timeutil.NewHistogram(lowestApply, applyBuckets)
 	if err := h.prepareDirs(); err != nil {
 		return nil, err
 	}

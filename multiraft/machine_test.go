@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/multiraft/internal/filter"
+	"github.com/kvd-io/kvd/multiraft/filter"
 )
 
 // failing is a state machine all of whose methods return an error.

@@ -21,7 +21,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
@@ -93,7 +93,7 @@ func (m *memory) saveLocked() error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteAtomically(m.disk.path, b)
+	return diskutil.WriteAtomically(m.disk.path, b)
 }
 
 func (m *memory) PrepareSnapshot() (any, error) {

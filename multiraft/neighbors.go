@@ -8,8 +8,8 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // listingPause, multiplied by the number of Raft groups, is the shortest time between two listings
@@ -35,7 +35,7 @@ func newNeighbors(h *Host) *neighbors {
 }
 
 // refresh makes run list the voters again. It does not block.
-func (n *neighbors) refresh() { notify.Wake(n.changed) }
+func (n *neighbors) refresh() { syncutil.Wake(n.changed) }
 
 func (n *neighbors) run() {
 	// Repeat the calls of Keep, because the address of a new voter may become known only later.

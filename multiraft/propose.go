@@ -9,7 +9,7 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // proposeTimeout is the time after which a proposal fails if it was lost in a leader change.

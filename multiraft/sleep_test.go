@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
+	"github.com/kvd-io/kvd/multiraft/quiesce"
 )
 
 // sleepers is a tenant's group on three members. clients controls whether each member has clients.

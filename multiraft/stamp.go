@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
@@ -57,8 +57,8 @@ func readIdentity(dir string, want identity) (identity, error) {
 	return have, err
 }
 
-// parseIdentity decodes the content of a directory's raft.json, and checks that its settings match the
-// wanted settings.
+// parseIdentity decodes the content of a directory's raft.json, and checks that its settings match
+// the wanted settings.
 func parseIdentity(dir string, b []byte, want identity) (identity, error) {
 	var have identity
 	if err := json.Unmarshal(b, &have); err != nil {
@@ -96,7 +96,7 @@ func writeIdentity(dir string, s identity) error {
 	if err != nil {
 		return fmt.Errorf("multiraft: encoding the stamp: %w", err)
 	}
-	if err := durable.WriteAtomically(filepath.Join(dir, identityFile), append(b, '\n')); err != nil {
+	if err := diskutil.WriteAtomically(filepath.Join(dir, identityFile), append(b, '\n')); err != nil {
 		return fmt.Errorf("multiraft: %w", err)
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
@@ -23,7 +23,7 @@ type Stats struct {
 	// Applied counts the applied entries. Applies has the durations of the batches, and SlowApplies
 	// counts those above SlowApply.
 	Applied, SlowApplies uint64
-	Applies              histogram.HistogramSnapshot
+	Applies              timeutil.HistogramSnapshot
 	// Unapplied counts the committed entries that are being applied or wait behind those.
 	Unapplied uint64
 	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed the calls that failed.
@@ -53,7 +53,7 @@ type counters struct {
 	proposed, failed                  atomic.Uint64
 	pending                           pendingProposals
 	applied, slowApplies              atomic.Uint64
-	applies                           *histogram.Histogram
+	applies                           *timeutil.Histogram
 	reads, readsFailed, readsRepeated atomic.Uint64
 	restoring                         atomic.Int64
 	restored                          atomic.Uint64
@@ -152,11 +152,11 @@ func (c *counters) appliedBatch(entries int, took time.Duration) {
 
 // LogLatency returns the durations of all writes to the raft log so far, including their syncs. It
 // is cheap enough to poll.
-func (h *Host) LogLatency() histogram.HistogramSnapshot {
+func (h *Host) LogLatency() timeutil.HistogramSnapshot {
 	if logs := h.logs.Load(); logs != nil {
 		return logs.WriteLatency()
 	}
-	return histogram.HistogramSnapshot{}
+	return timeutil.HistogramSnapshot{}
 }
 
 // ProbeLog syncs an empty write to the Raft log, so that LogLatency gets a sample even if no group

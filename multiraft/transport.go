@@ -12,7 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/multiraft/internal/filter"
+	"github.com/kvd-io/kvd/multiraft/filter"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 

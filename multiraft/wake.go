@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 const (
@@ -16,7 +16,7 @@ const (
 // each replica is ready or has stopped. This is needed because a worker that is busy with another
 // group can miss the notification that a replica has started.
 func (h *Host) wakeUntilReady(started ...*replica) {
-	retry(backoff.NewBackoff(minWakeInterval, maxWakeInterval), func() (again bool) {
+	retry(timeutil.NewBackoff(minWakeInterval, maxWakeInterval), func() (again bool) {
 		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.stopped.Load() })
 		if len(started) == 0 || h.enter() != nil {
 			return false
@@ -36,7 +36,7 @@ func shardsOf(all []*replica) []uint64 {
 }
 
 // retry calls step after a pause, and again with exponential backoff while step returns true.
-func retry(delay backoff.Backoff, step func() (again bool)) {
+func retry(delay timeutil.Backoff, step func() (again bool)) {
 	time.AfterFunc(delay.Next(), func() {
 		if step() {
 			retry(delay, step)

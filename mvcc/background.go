@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/admission/pacer"
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
+	"github.com/kvd-io/kvd/internal/pressure"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // idleCheckInterval is how often idle stores are checked for background work.
@@ -20,10 +20,10 @@ const idleCheckInterval = 250 * time.Millisecond
 // maintenancePace returns the pace of maintenance whose backlog has the given age. Its share under
 // pressure grows with that age. Otherwise a busy member might never finish the work, and the
 // backlog would cost more than doing it.
-func maintenancePace(backlog time.Duration) pacer.Pace {
+func maintenancePace(backlog time.Duration) pressure.Pace {
 	const least, most, fullSpeedAfter = 1.0 / 6, 0.8, 3 * time.Minute
 	busy := min(least+(most-least)*float64(backlog)/float64(fullSpeedAfter), most)
-	return pacer.Pace{Idle: most, Busy: busy, MinRest: time.Millisecond, MaxRest: 500 * time.Millisecond}
+	return pressure.Pace{Idle: most, Busy: busy, MinRest: time.Millisecond, MaxRest: 500 * time.Millisecond}
 }
 
 // background runs an engine's maintenance, one step of one store at a time. It garbage-collects
@@ -216,7 +216,7 @@ func (s *Store) beginFlush() {
 		defer s.engine.keeper.wg.Done()
 		select {
 		case <-done:
-			atomicmax.RaiseAtomic(&g.flushed, writes)
+			syncutil.RaiseAtomic(&g.flushed, writes)
 		case <-s.failing:
 		case <-s.closing:
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // layeredDB is a database that wants to compact level 0.
@@ -73,7 +73,7 @@ func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 		}},
 		"writes end": {large, minLayers, func(t *testing.T, l *layeredDB) {
 			for range 10 {
-				l.slots.pacer.written.Store(monotime.MonoNow())
+				l.slots.pacer.written.Store(timeutil.MonoNow())
 				time.Sleep(quietTime - time.Second)
 			}
 			require.Empty(t, l.started)
@@ -168,7 +168,7 @@ func TestManyReadsStartAPostponedPebbleCompaction(t *testing.T) {
 	require.EqualValues(t, minLayers, layers())
 	eventually(t, "reads have paid", func() bool {
 		// Keep quietTime from triggering the compaction, however slowly the test runs.
-		s.current.Load().slots.pacer.flushed.Store(monotime.MonoAfter(time.Hour))
+		s.current.Load().slots.pacer.flushed.Store(timeutil.MonoAfter(time.Hour))
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		for range 1000 {

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // Compression of large values during flushes
@@ -54,14 +54,14 @@ type writeRate struct {
 // write rate exceeds compressAllRate. The rate stops counting as exceeded at most burstAllowance
 // after the writes stop. Concurrent calls may lose an update, which is acceptable for an estimate.
 func (r *writeRate) add(now time.Time, bytes int) bool {
-	done := max(r.done.Load(), monotime.MonoOf(now)) + int64(bytes)*int64(time.Second)/compressAllRate
-	r.done.Store(min(done, monotime.MonoOf(now.Add(2*burstAllowance))))
-	return done > monotime.MonoOf(now.Add(burstAllowance))
+	done := max(r.done.Load(), timeutil.MonoOf(now)) + int64(bytes)*int64(time.Second)/compressAllRate
+	r.done.Store(min(done, timeutil.MonoOf(now.Add(2*burstAllowance))))
+	return done > timeutil.MonoOf(now.Add(burstAllowance))
 }
 
 // active reports whether the write rate is above compressAllRate.
 func (r *writeRate) active(now time.Time) bool {
-	return r.done.Load() > monotime.MonoOf(now.Add(burstAllowance))
+	return r.done.Load() > timeutil.MonoOf(now.Add(burstAllowance))
 }
 
 // valueCompression decides whether one store's flushes compress large values. Only the store's

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // Values are compressed unless they arrive at a high rate and do not shrink to half their size.
@@ -60,7 +60,7 @@ func TestUncompressedValuesAreReadable(t *testing.T) {
 	s := openStore(t, e, "db")
 	want := map[string]string{}
 	for _, k := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i"} {
-		e.writeRate.done.Store(monotime.MonoAfter(time.Hour))
+		e.writeRate.done.Store(timeutil.MonoAfter(time.Hour))
 		want[k] = putLarge(t, s, k, 1)
 	}
 	require.Same(t, block.NoCompression, s.valueCompression.profile())

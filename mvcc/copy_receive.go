@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/kvd-io/kvd/internal/disk/inventory"
-	"github.com/kvd-io/kvd/internal/disk/transfer"
+	"github.com/kvd-io/kvd/internal/diskfs"
+	"github.com/kvd-io/kvd/internal/transfer"
 )
 
 // A copy arrives in stagingDir. Once it is complete and durable, the directory is renamed to
@@ -160,7 +160,7 @@ func (s *Store) checkNoCopies(g *generation) error {
 // verifyFile checks the checksum of every block in a table or blob file. It marks no store as
 // corrupt. A manifest needs no check here, because Pebble verifies it while taking a checkpoint.
 func (e *Engine) verifyFile(path string) (err error) {
-	if !inventory.IsImmutable(path) {
+	if !diskfs.IsImmutable(path) {
 		return nil
 	}
 	defer func() {

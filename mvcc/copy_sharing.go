@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/disk/inventory"
+	"github.com/kvd-io/kvd/internal/diskfs"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -69,7 +69,7 @@ func (g *generation) mustFreeOwnFiles() bool {
 // dirsThatMayHave implements transfer.Staging.Elsewhere. Files are never shared between clusters,
 // whose stores are in different directories.
 func (s *Store) dirsThatMayHave(f *kvdpb.CopyFile) (dirs []string) {
-	if !inventory.IsImmutable(f.Name) {
+	if !diskfs.IsImmutable(f.Name) {
 		return nil
 	}
 	fs := s.engine.fs

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
 )
 
 // Damage returns the first corruption found in the store, or nil. A corrupt store keeps serving: a
@@ -52,7 +52,7 @@ func (s *Store) backgroundError(err error) {
 		s.reportCorruption(err)
 	case errors.Is(err, syscall.ENOSPC):
 		// The disk is full. Pebble has discarded its partial output and will retry. The
-		// internal/disk/retryfs package makes the retry wait for disk space.
+		// internal/diskfs package makes the retry wait for disk space.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		// The flush was canceled because a cleanup of the revision index replaced rows in its key
 		// range (a Pebble excise). That is harmless, because Pebble retries the flush.
@@ -82,7 +82,7 @@ func openDB(fs vfs.FS, dir string, opts *pebble.Options) (db *pebble.DB, err err
 	if db, err = pebble.Open(dir, opts); err != nil {
 		return nil, openError(dir, err)
 	}
-	if err := pebblemem.CloseLogWriter(db); err != nil {
+	if err := pebbleutil.CloseLogWriter(db); err != nil {
 		return nil, errors.Join(diskError("close the log of "+dir, err), db.Close())
 	}
 	if err := checkValues(fs, dir, db); err != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -18,7 +18,7 @@ func TestNewerSnapshotStreamVersionIsNotReportedAsCorruption(t *testing.T) {
 		"kvd-mvcc-stream-2\n": true, "kvd-mvcc-stream-0\n": false, "kvd-mvcc-strudel-2\n": false, "kvd-mvcc-stream-x\n": false,
 	} {
 		err := (&frameReader{r: strings.NewReader(header + "rest of it")}).header()
-		var unknown *protocheck.UnknownFieldError
+		var unknown *protoutil.UnknownFieldError
 		require.Equal(t, newer, errors.As(err, &unknown), "%q: %v", header, err)
 		require.Equal(t, !newer, errors.Is(err, ErrCorrupt), "%q: %v", header, err)
 	}

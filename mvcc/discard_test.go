@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/disk/retryfs"
+	"github.com/kvd-io/kvd/internal/diskfs"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -64,7 +64,7 @@ func (f heldFile) Close() error {
 func TestStoreThatWillBeDeletedClosesOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := &crowdedDisk{FS: vfs.NewMem()}
-		e, damaged := damageEngine(t, retryfs.NewRetrying(disk, retryfs.Relief{Full: func(bool) {
+		e, damaged := damageEngine(t, diskfs.NewRetrying(disk, diskfs.Relief{Full: func(bool) {
 			for disk.full() {
 				time.Sleep(time.Second)
 			}

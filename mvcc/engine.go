@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/disk/bufferedfs"
+	"github.com/kvd-io/kvd/internal/diskfs"
 )
 
 // EngineOptions configures what the stores of a member share. The zero value
@@ -120,7 +120,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	if opts.FS == nil {
 		opts.FS = vfs.Default
 	}
-	e := &Engine{opts: opts, fs: newBuildFS(bufferedfs.NewBuffered(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
+	e := &Engine{opts: opts, fs: newBuildFS(diskfs.NewBuffered(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
 		gcGroupKeys: defaultGCGroupKeys}
 	if e.log == nil {
 		e.log = zap.NewNop()

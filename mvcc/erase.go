@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/pebbleerase"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // eraseBlobsTimeout bounds the rewriting of blob files. Pebble picks the file with the most garbage
@@ -59,14 +59,14 @@ func (s *Store) Erase(ctx context.Context) error {
 
 func (g *generation) erase(ctx context.Context) error {
 	s := g.store
-	if err := pebbleerase.CheckSpace(s.engine.fs, s.dir, tablesSize(g.db.Metrics())); err != nil {
+	if err := pebbleutil.CheckSpace(s.engine.fs, s.dir, tablesSize(g.db.Metrics())); err != nil {
 		return err
 	}
 	defer g.slots.hurry()()
 	if err := s.flushWithin(ctx, g); err != nil {
 		return err
 	}
-	if err := pebbleerase.EraseDeletedRows(g.db, Comparer, func() error { return g.compactTables(ctx, false) }); err != nil {
+	if err := pebbleutil.EraseDeletedRows(g.db, Comparer, func() error { return g.compactTables(ctx, false) }); err != nil {
 		return fmt.Errorf("rewrite tables: %w", err)
 	}
 	if err := g.eraseBlobs(ctx); err != nil {

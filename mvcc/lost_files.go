@@ -6,8 +6,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/inventory"
+	"github.com/kvd-io/kvd/internal/diskfs"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 const (
@@ -78,7 +78,7 @@ func (f storeFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 // Create implements vfs.FS.
 func (f storeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, category)
-	if !inventory.IsMissing(err) || f.PathDir(name) != f.dir {
+	if !diskfs.IsMissing(err) || f.PathDir(name) != f.dir {
 		return file, err
 	}
 	err = fmt.Errorf("%w: %w", ErrCorrupt, err)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 const (
@@ -73,14 +73,14 @@ func (e *Engine) memtableSizeOf(dir string) memtableSize {
 // Pebble keeps a database's last flushed memtable for reuse. These spares would be two thirds of
 // all memtable memory, so the background loop frees them.
 //
-// In the Go heap, freeing a spare saves no memory (see [pebblemem.FreeSpareMemtable]), and its
+// In the Go heap, freeing a spare saves no memory (see [pebbleutil.FreeSpareMemtable]), and its
 // replacement creates garbage. There, spares are kept while all memtables of the process, including
 // the Raft log's, fit in the memtable budget. Beyond that, they displace cached blocks. Even a
 // nearly idle store has a spare of 256 KiB, so the spares of 300 stores take 75 MiB of the cache.
 
 // keepsSpares reports whether spare memtables should be left for Pebble to reuse.
 func (e *Engine) keepsSpares() bool {
-	return pebblemem.InHeap && pebblemem.MemtableBytes() <= uint64(e.opts.MemtableBudget)
+	return pebbleutil.InHeap && pebbleutil.MemtableBytes() <= uint64(e.opts.MemtableBudget)
 }
 
 // spareLifetime is how long a flushed memtable is kept for reuse while large values arrive at a
@@ -114,7 +114,7 @@ func (s *Store) freeSpareMemtable(now time.Time) {
 		return
 	}
 	defer g.release()
-	if !s.engine.writeRate.active(now) || time.Duration(monotime.MonoOf(now)-g.slots.pacer.flushed.Load()) >= spareLifetime {
-		pebblemem.FreeSpareMemtable(g.db)
+	if !s.engine.writeRate.active(now) || time.Duration(timeutil.MonoOf(now)-g.slots.pacer.flushed.Load()) >= spareLifetime {
+		pebbleutil.FreeSpareMemtable(g.db)
 	}
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 func TestFlushedMemtableIsFreedUnlessWriteRateIsHigh(t *testing.T) {
@@ -90,7 +90,7 @@ func TestStoreWithSmallValuesCollectsMoreFlushesOfSmallerMemtables(t *testing.T)
 			require.Contains(t, string(options), fmt.Sprintf("lbase_max_bytes=%d\n", tt.base))
 
 			now := time.Now()
-			g.slots.pacer.written.Store(monotime.MonoOf(now))
+			g.slots.pacer.written.Store(timeutil.MonoOf(now))
 			for _, layers := range []int64{tt.most - 1, tt.most} {
 				due, _ := g.slots.pacer.due(now, (&layeredDB{layers: int32(layers), bytes: 100 * mib}).Metrics())
 				require.Equal(t, layers == tt.most, due, "with %d sublevels", layers)
@@ -101,6 +101,6 @@ func TestStoreWithSmallValuesCollectsMoreFlushesOfSmallerMemtables(t *testing.T)
 
 func TestSparesStayInTheGoHeapOnlyWithinTheMemtableBudget(t *testing.T) {
 	fill(t, openStore(t, newTestEngineOn(t, newMem()), "/store"), 64)
-	require.Equal(t, pebblemem.InHeap, (&Engine{opts: EngineOptions{MemtableBudget: 1 << 40}}).keepsSpares())
+	require.Equal(t, pebbleutil.InHeap, (&Engine{opts: EngineOptions{MemtableBudget: 1 << 40}}).keepsSpares())
 	require.False(t, (&Engine{opts: EngineOptions{MemtableBudget: 1 << 10}}).keepsSpares())
 }

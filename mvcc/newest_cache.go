@@ -218,9 +218,9 @@ type newestCacheBudget struct {
 	looked atomic.Pointer[time.Time]
 }
 
-// hasSpaceForPage reports whether the memory budget of the newest-version caches allows another page.
-// An eighth of the budget is reserved for the growth of existing pages. If the budget is used up,
-// hasSpaceForPage evicts idle pages, at most once per pageIdle.
+// hasSpaceForPage reports whether the memory budget of the newest-version caches allows another
+// page. An eighth of the budget is reserved for the growth of existing pages. If the budget is used
+// up, hasSpaceForPage evicts idle pages, at most once per pageIdle.
 func (e *Engine) hasSpaceForPage() bool {
 	r := &e.newestCacheBudget
 	if r.used.Load() < r.limit-r.limit/8 {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // compactionSlots limits the number of concurrent Pebble compactions across all databases of a
@@ -283,14 +283,14 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 	if m, ok := db.(measuredDB); ok && !d.slots.neverDelay {
 		d.pacer.metrics = m.Metrics
 	}
-	d.pacer.flushed.Store(monotime.MonoNow())
+	d.pacer.flushed.Store(timeutil.MonoNow())
 	d.pacer.reset()
 	d.slots.mu.dbs = append(d.slots.mu.dbs, d)
 }
 
 // flushed notes that a memtable was flushed. It is called under pebble's locks.
 func (d *dbSlots) flushed() {
-	d.pacer.flushed.Store(monotime.MonoNow())
+	d.pacer.flushed.Store(timeutil.MonoNow())
 	if !d.reconsider() {
 		d.pacer.reset()
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // EngineStats holds the statistics of all stores of an engine. Counts are cumulative since the
@@ -23,7 +23,7 @@ type EngineStats struct {
 	// Commits and Collections are the durations of Batch.Commit and of garbage collection steps.
 	// CollectedRows counts the rows that those steps deleted. CollectedAt is when the last step
 	// ended, or zero.
-	Commits, Collections histogram.HistogramSnapshot
+	Commits, Collections timeutil.HistogramSnapshot
 	CollectedRows        uint64
 	CollectedAt          time.Time
 	// Puts and Deletes count the written changes. PutBytes is the total size of the puts' keys and
@@ -41,7 +41,7 @@ type EngineStats struct {
 
 // engineStats holds the counters that all stores update.
 type engineStats struct {
-	commits, collections *histogram.Histogram
+	commits, collections *timeutil.Histogram
 	collected            atomic.Uint64
 
 	puts, deletes, putBytes atomic.Uint64
@@ -61,8 +61,8 @@ const (
 )
 
 func (s *engineStats) init() {
-	s.commits = histogram.NewHistogram(lowestCommit, commitBuckets)
-	s.collections = histogram.NewHistogram(lowestCollection, collectionBuckets)
+	s.commits = timeutil.NewHistogram(lowestCommit, commitBuckets)
+	s.collections = timeutil.NewHistogram(lowestCollection, collectionBuckets)
 }
 
 // committed counts a batch that was committed.

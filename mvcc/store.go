@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // Store is the multi-version state of one key range on disk. Only one goroutine may write
@@ -326,7 +326,7 @@ func (s *Store) startFlush(g *generation) (wait func(context.Context) error, err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		atomicmax.RaiseAtomic(&g.flushed, writes)
+		syncutil.RaiseAtomic(&g.flushed, writes)
 		return nil
 	}, nil
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -153,7 +153,7 @@ func (f *frameReader) header() error {
 		return fmt.Errorf("read header: %w", err)
 	}
 	if digit := got[streamDigit]; digit > streamHeader[streamDigit] && digit <= '9' && string(got[:streamDigit]) == streamHeader[:streamDigit] {
-		return &protocheck.UnknownFieldError{What: fmt.Sprintf("a replica stream of version %c", digit)}
+		return &protoutil.UnknownFieldError{What: fmt.Sprintf("a replica stream of version %c", digit)}
 	}
 	if string(got) != streamHeader {
 		return corruptf("not a replica stream: it begins with %q", got)

@@ -32,7 +32,7 @@ release: ## Build packages, archives and, with podman, images for amd64 and arm6
 .PHONY: manual
 manual: ## Write man pages and shell completions to .tools/release/manual.
 	rm -rf $(WORK)/manual
-	SOURCE_DATE_EPOCH=$(MADE_AT) go test -count=1 ./server/config ./cmd/kvctl -run '^TestManual$$' -args -manual $(CURDIR)/$(WORK)/manual
+	SOURCE_DATE_EPOCH=$(MADE_AT) go test -count=1 ./config ./cmd/kvctl -run '^TestManual$$' -args -manual $(CURDIR)/$(WORK)/manual
 	gzip -n9 $(WORK)/manual/man/*
 
 tree-%:

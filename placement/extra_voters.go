@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/eventlog"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"

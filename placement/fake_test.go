@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/testutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/clustertest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -91,7 +91,7 @@ func (s *memStorage) crash() {
 // testInit returns the bootstrap entry of a cluster whose members have the IDs 1 to members.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
-	return clustertest.InitCluster(t, clusterstate.FirstShards, members, splitKeys...)
+	return testutil.InitCluster(t, clusterstate.FirstShards, members, splitKeys...)
 }
 
 // fakeLog is an in-memory raft log that all replicas of one group share. The test controls which

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/testutil/testconn"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -54,7 +54,7 @@ func TestRevisionKeepsItsTimeIfTheSequencerCannotRecordItInTime(t *testing.T) {
 		"a successor asks it": func(c *cluster) {
 			synctest.Wait()
 			c.node(2).cfg.Conn = func(to uint64) (grpc.ClientConnInterface, error) {
-				return testconn.ConnFunc(func(ctx context.Context, req any) (proto.Message, error) {
+				return testutil.ConnFunc(func(ctx context.Context, req any) (proto.Message, error) {
 					if req, ok := req.(*kvdpb.LastWriteRequest); ok {
 						return c.node(to).Service().LastWrite(ctx, req)
 					}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -49,7 +49,7 @@ type hostMember struct {
 func newHosts(t *testing.T) *hosts {
 	h := &hosts{t: t, dir: t.TempDir(), members: map[string]*hostMember{}}
 	for i, name := range []string{"a", "b", "c"} {
-		h.members[name] = &hostMember{name: name, addr: loopback.LoopbackAddress(t)}
+		h.members[name] = &hostMember{name: name, addr: testutil.LoopbackAddress(t)}
 		if i > 0 {
 			h.flags += ","
 		}

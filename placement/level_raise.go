@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -67,8 +67,8 @@ type MemberLevel struct {
 	Member *kvdpb.Member
 	// Version is the member's kvd version. It is empty if the member did not respond.
 	Version string
-	// Newest is the highest compatibility level that the member supports. Recorded is the level that
-	// is recorded in the member's data directory.
+	// Newest is the highest compatibility level that the member supports. Recorded is the level
+	// that is recorded in the member's data directory.
 	Newest, Recorded version.Level
 	// Err is set if the member did not respond.
 	Err error
@@ -128,8 +128,8 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 	return next, ""
 }
 
-// queryLevels asks all members in parallel which compatibility levels they support. If stamp is above
-// level 0, each member also records that level in its data directory.
+// queryLevels asks all members in parallel which compatibility levels they support. If stamp is
+// above level 0, each member also records that level in its data directory.
 func (r *raiser) queryLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
 	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
 	defer cancel()
@@ -216,7 +216,7 @@ func (r *raiser) run() {
 			return
 		case <-again.after():
 		}
-		if backoff.BackoffDelay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
+		if timeutil.BackoffDelay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
 			continue // do not log the first failures, because members may still be starting
 		}
 		if err != nil {

@@ -3,18 +3,18 @@ package placement
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // retryTimer is a reusable timer with exponential backoff, for retry loops that use select.
 type retryTimer struct {
 	timer *time.Timer
-	delay backoff.Backoff
+	delay timeutil.Backoff
 }
 
 func newRetryTimer(first, limit time.Duration) *retryTimer {
-	return &retryTimer{delay: backoff.NewBackoff(first, limit)}
+	return &retryTimer{delay: timeutil.NewBackoff(first, limit)}
 }
 
 // after returns a channel that receives after the next backoff delay.
@@ -47,4 +47,4 @@ type wake chan struct{}
 
 func newWake() wake { return make(wake, 1) }
 
-func (w wake) signal() { notify.Wake(w) }
+func (w wake) signal() { syncutil.Wake(w) }

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/store/replication"
-	"github.com/kvd-io/kvd/internal/store/scheduler"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

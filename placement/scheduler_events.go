@@ -9,9 +9,9 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/internal/store/scheduler"
-	"github.com/kvd-io/kvd/placement/balance"
+	"github.com/kvd-io/kvd/internal/eventlog"
+	"github.com/kvd-io/kvd/placement/scheduler"
+	"github.com/kvd-io/kvd/placement/scheduler/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

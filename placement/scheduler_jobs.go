@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/store/scheduler"
-	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduler"
+	"github.com/kvd-io/kvd/placement/scheduler/balance"
 )
 
 // slowSplits reports a shard that is too large. Its splits last until their context ends.

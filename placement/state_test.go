@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -347,7 +347,7 @@ func FuzzApply(f *testing.F) {
 		require.NoError(t, err)
 		for i, cmd := range [][]byte{b, first, b, b} {
 			err := m.Apply([]multiraft.Entry{{Index: uint64(i) + 1, Cmd: cmd}})
-			if newer := (*protocheck.UnknownFieldError)(nil); errors.As(err, &newer) {
+			if newer := (*protoutil.UnknownFieldError)(nil); errors.As(err, &newer) {
 				break // the member exits and applies nothing more until it is upgraded
 			}
 			require.NoError(t, err, fmt.Sprint(i))

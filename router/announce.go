@@ -9,11 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 )
 
 // This file tells all members of a shard's new owner. The package documentation has the rules.
@@ -112,7 +111,7 @@ func (a *announcer) deliver(ctx context.Context, member uint64, req *kvdpb.Annou
 		a.learn(req)
 		return
 	}
-	delay := backoff.NewBackoff(minProbeDelay, maxIdleWait)
+	delay := timeutil.NewBackoff(minProbeDelay, maxIdleWait)
 	for cfg.Mesh.WaitConnected(ctx, member, peer.ChannelRequest) == nil && cfg.Connected(member) {
 		conn, err := cfg.RequestConn(member)
 		if err == nil {

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 )
 
 // conn returns the gRPC connection to a member. A failure wraps errNoRoute, because nothing was

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -59,7 +59,8 @@ type View interface {
 	Generation() uint64
 	// StateHash returns the hash of span's state at rev; see package mvcc.
 	StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error)
-	// Versions lists the versions of keys, and Children the children of a prefix; see mvcc.Snapshot.
+	// Versions lists the versions of keys, and Children the children of a prefix; see
+	// mvcc.Snapshot.
 	Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error
 	Children(ctx context.Context, q mvcc.ChildQuery) (children []mvcc.Child, end []byte, err error)
 	Span() keyspace.Span
@@ -137,8 +138,8 @@ type Config struct {
 	// Bulk applies admission control to the requests that other members forward to this member, if
 	// it is a tenant member. If Bulk is nil, all requests are admitted.
 	Bulk memlimit.Admitter
-	// Quarantined reports whether the local replica of a shard has diverged from the other replicas, and
-	// so must not serve reads in place of the owner.
+	// Quarantined reports whether the local replica of a shard has diverged from the other
+	// replicas, and so must not serve reads in place of the owner.
 	Quarantined func(shard uint64) bool
 	// Near returns the other members in this member's zone whose replicas of a shard may serve
 	// reads in place of the owner.
@@ -147,8 +148,8 @@ type Config struct {
 	Members func() []*kvdpb.Member
 	// Report requests sections of another member's report.
 	Report func(ctx context.Context, member uint64, req *kvdpb.SectionsRequest) (*kvdpb.Sections, error)
-	// NoCapacity returns the reason why this member lacks the capacity for another shard, or "" if it
-	// has enough.
+	// NoCapacity returns the reason why this member lacks the capacity for another shard, or "" if
+	// it has enough.
 	NoCapacity func() string
 	// CompactedBefore returns the compaction revision that was in effect before the compaction at
 	// rev, or rev if that is unknown.

@@ -52,14 +52,14 @@
 //
 // The gateway sends a transaction that may write to one member (txn_group.go): the owner of all its
 // shards, or else the sequencer's member. That member's coordinator commits it in a group with
-// others (txn_group_serve.go and package internal/store/coordinator). A transaction that is too
+// others (txn_group_serve.go and package router/coordinator). A transaction that is too
 // large for that is latched and evaluated alone (txn_latched.go), and only its effects join a
 // group.
 //
 // # Frames and calls
 //
 // Small requests travel as frames on the request channel between members. Package
-// router/internal/link encodes them, matches replies to requests, and drains a member that shuts
+// router/link encodes them, matches replies to requests, and drains a member that shuts
 // down. peerServer (served.go) executes the requests that arrive.
 //
 // Large or rare operations are gRPC calls on the peer port: the services Shards (key streams,

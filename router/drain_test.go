@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/writers"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 )
 
 // putAsync puts a key in the background, and returns a channel for the result.

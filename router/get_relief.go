@@ -6,12 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/monotime"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/pressure"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -50,10 +48,10 @@ type relief struct {
 
 // followerLocked returns the member that should serve a get in place of owner, or 0.
 func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
-	r, now := &b.mu.relief, monotime.MonoNow()
+	r, now := &b.mu.relief, timeutil.MonoNow()
 	active := r.owner == owner && now < r.until
 	if r.gets++; r.gets >= checkGets && now >= r.nextCheck {
-		r.gets, r.nextCheck = 0, monotime.MonoAfter(checkInterval)
+		r.gets, r.nextCheck = 0, timeutil.MonoAfter(checkInterval)
 		if active {
 			r.stalls = 0
 		}
@@ -69,7 +67,7 @@ func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
 func (b *getBatcher) relieving(owner uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.mu.relief.owner == owner && monotime.MonoNow() < b.mu.relief.until
+	return b.mu.relief.owner == owner && timeutil.MonoNow() < b.mu.relief.until
 }
 
 // checkOwner starts, extends or ends the relief. If a member does not respond, the relief expires.
@@ -92,7 +90,7 @@ func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner 
 	r := &b.mu.relief
 	r.until = 0
 	if needed {
-		r.owner, r.follower, r.until = owner, follower, monotime.MonoAfter(reliefFor)
+		r.owner, r.follower, r.until = owner, follower, timeutil.MonoAfter(reliefFor)
 	}
 }
 
@@ -123,7 +121,8 @@ func (sc *shardClient) chooseFollower(d *kvdpb.Descriptor, owner uint64) uint64 
 	return followers[rank%uint64(len(followers))]
 }
 
-// requestFollower sends a get to a follower on another member. It returns errForward after any failure.
+// requestFollower sends a get to a follower on another member. It returns errForward after any
+// failure.
 func (b *getBatcher) requestFollower(ctx context.Context, f *flight, q *op, follower uint64) (result, error) {
 	// The attempt borrows the request's timer. After a failure, the timer gets the remaining time.
 	began := time.Now()
@@ -144,7 +143,7 @@ func (b *getBatcher) requestFollower(ctx context.Context, f *flight, q *op, foll
 func (r *relief) noteFailure(err error, took time.Duration) {
 	switch {
 	case took >= stallFrom && r.until != 0:
-		r.until, r.nextCheck = 0, monotime.MonoAfter(backoff.BackoffDelay(checkInterval, maxCheckInterval, r.stalls))
+		r.until, r.nextCheck = 0, timeutil.MonoAfter(timeutil.BackoffDelay(checkInterval, maxCheckInterval, r.stalls))
 		r.stalls++
 	case !errors.Is(err, context.Canceled):
 		r.until = 0

@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 )
 
 // Response is the result of a KV request. It holds either a message whose header contains only the
@@ -28,9 +28,9 @@ type Response struct {
 	Owner uint64
 }
 
-// Do executes a Range, Put, DeleteRange or Txn. The request must have passed package api/check, and
-// must not be modified until Do returns. raw is the request as the client encoded it, or nil. Do
-// returns etcd's client errors.
+// Do executes a Range, Put, DeleteRange or Txn. The request must have passed package
+// admission/check, and must not be modified until Do returns. raw is the request as the client
+// encoded it, or nil. Do returns etcd's client errors.
 func (r *Router) Do(ctx context.Context, req proto.Message, raw []byte) (Response, error) {
 	var res Response
 	var err error

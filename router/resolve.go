@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/multiraft/peer"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -57,8 +57,8 @@ func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint6
 	}
 }
 
-// queriedReplica is a local replica together with its shard ID. The ID is stored separately, because
-// a replica that has just joined has no descriptor yet.
+// queriedReplica is a local replica together with its shard ID. The ID is stored separately,
+// because a replica that has just joined has no descriptor yet.
 type queriedReplica struct {
 	shard uint64
 	Replica

@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/router/link"
 )
 
 // Router routes requests to shards. It is safe for concurrent use.
@@ -174,7 +174,8 @@ func (t *tasks) stop() {
 // cross-shard range counts once per shard.
 type RangeStats struct {
 	// Owned counts the ranges that were read from an owner on this member. Copied counts those read
-	// from a follower replica on this member, and Remote those read from an owner on another member.
+	// from a follower replica on this member, and Remote those read from an owner on another
+	// member.
 	Owned, Copied, Remote uint64
 	// FollowerGets counts the linearizable gets of single keys that a follower replica on this
 	// member served. The other fields do not count gets.

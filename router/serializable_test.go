@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // behindFloor returns a member whose replicas are known to be complete only up to the first of two

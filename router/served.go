@@ -10,11 +10,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/request/tracing"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
@@ -90,7 +90,7 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	}
 	s.req.Ctx = &s.ctx
 	if len(f.Parent) > 0 {
-		s.req.Ctx = tracing.WithParentSpan(&s.ctx, f.Parent)
+		s.req.Ctx = reqctx.WithParentSpan(&s.ctx, f.Parent)
 	}
 	s.req.Done = s.done
 	s.admit(rep, m, len(f.Body))

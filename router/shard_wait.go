@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 const (
@@ -70,7 +70,7 @@ func (n *shardWaits) wait(ctx context.Context, at queue, attempt int) error {
 	s, probe := n.enter(at)
 	pause := n.idle
 	if probe {
-		pause = backoff.BackoffDelay(minProbeDelay, maxProbeDelay, attempt)
+		pause = timeutil.BackoffDelay(minProbeDelay, maxProbeDelay, attempt)
 	}
 	timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
 	defer timer.Stop()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 )
 
 // History is a batch of events from a standby's source cluster. It contains only complete

@@ -9,11 +9,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 )

@@ -7,10 +7,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 )
@@ -57,11 +57,11 @@ func hadNoEffect(err error) bool {
 // That is the sequencer's member, unless another one owns all the transaction's shards.
 func (x *transactions) chooseCoordinator(attempt int, keys func() []eval.Touch) uint64 {
 	// Routes may be outdated, and only the sequencer's member can do without them.
-	if attempt == 0 && monotime.MonoNow() >= x.spreadUntil.Load()-int64(spreadMemory/2) {
+	if attempt == 0 && timeutil.MonoNow() >= x.spreadUntil.Load()-int64(spreadMemory/2) {
 		member := x.soleOwner(keys())
 		if member == 0 {
-			x.spreadUntil.Store(monotime.MonoAfter(spreadMemory))
-		} else if monotime.MonoNow() >= x.spreadUntil.Load() {
+			x.spreadUntil.Store(timeutil.MonoAfter(spreadMemory))
+		} else if timeutil.MonoNow() >= x.spreadUntil.Load() {
 			return member
 		}
 	}

@@ -11,20 +11,19 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
 // latchedTxn is one attempt of a transaction that takes its own latches and is evaluated alone. It
 // serves transactions that a commit group cannot evaluate, such as those that read many keys.
-// Package shard/internal/txn describes the shards' side.
+// Package shard/txn describes the shards' side.
 //
 // # Steps
 //
@@ -70,8 +69,8 @@ type shardPart struct {
 	leases, attachable []int64
 
 	epoch uint64
-	// requested is set once the latches have been requested. latched is set once the owner has granted
-	// them, and epoch then holds that owner's epoch.
+	// requested is set once the latches have been requested. latched is set once the owner has
+	// granted them, and epoch then holds that owner's epoch.
 	requested, latched bool
 	// used is set if evaluating the transaction read from this shard or produced writes to it.
 	used    bool
@@ -382,7 +381,7 @@ const maxBackoff = 200 * time.Millisecond
 // transaction's own request to release its latches.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
-		timeutil.Sleep(ctx, backoff.BackoffDelay(minProbeDelay, maxBackoff, attempt))
+		timeutil.Sleep(ctx, timeutil.BackoffDelay(minProbeDelay, maxBackoff, attempt))
 	}
 }
 

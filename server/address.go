@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/joining"
 )
 
 // A member's address can change, for example with a new DHCP lease or pod. A restarted member sends

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
 )
 
 func TestMemberUpdatesItsPeerURLsOnlyAfterAConfirmedAddressChange(t *testing.T) {

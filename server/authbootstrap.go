@@ -10,12 +10,11 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/kvd-io/kvd/internal/base/passwordfile"
-	"github.com/kvd-io/kvd/internal/base/passwordhash"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/passwords"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 // authBootstrapRetry is the pause after a step of bootstrapAuth has failed.
@@ -71,7 +70,7 @@ func nextAuthStep(state *authstate.State, password string, cost int) (cmd *kvdpb
 	root, wanted := state.User(authstate.Root), &kvdpb.AuthPutUser{Name: authstate.Root, NoPassword: password == ""}
 	hash := root.GetPasswordHash()
 	outdated := password != "" &&
-		(passwordhash.HashCost(hash) > passwordhash.MaxHashCost(cost) || bcrypt.CompareHashAndPassword(hash, []byte(password)) != nil)
+		(passwords.HashCost(hash) > passwords.MaxHashCost(cost) || bcrypt.CompareHashAndPassword(hash, []byte(password)) != nil)
 	if outdated {
 		if wanted.PasswordHash, err = bcrypt.GenerateFromPassword([]byte(password), cost); err != nil {
 			return nil, err
@@ -103,7 +102,7 @@ func rootPassword(cfg *config.Config) (string, error) {
 	if cfg.RootPasswordFile == "" {
 		return "", nil
 	}
-	password, err := passwordfile.ReadFile(cfg.RootPasswordFile)
+	password, err := passwords.ReadFile(cfg.RootPasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("--auth-bootstrap-password-file: %w", err)
 	}

@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 func statusWarnings(t *testing.T, cli *clientv3.Client) map[kvdpb.Problem_Kind]string {

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 // certificates writes a new CA to dir, and a certificate and key for each entry of hosts, which
@@ -22,7 +22,7 @@ func certificates(t *testing.T, dir string, hosts map[string]string) {
 	write := func(name string, content []byte) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
-	ca := testcert.NewCA(t, "authority")
+	ca := testutil.NewCA(t, "authority")
 	write("ca.pem", ca.PEM)
 	for name, host := range hosts {
 		cert := ca.Issue(t, name, host)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
 )
 
 // kvd's first release parsed the cluster token 0123 in a configuration file as 83. Two members

@@ -6,10 +6,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/internal/host"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/server/host"
 )
 
 // recordRetry is the pause after a failed write of the identity file.

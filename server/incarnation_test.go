@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/datadir"
 )
 
 // incarnation waits until a member has recorded its cluster's incarnation ID, and returns it.

@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/datadir"
 )
 
 func TestJoinNeedsTheClusterTokenAndRootsConsent(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/joining"
 )
 
 // The cluster scales from three members to one and back, as with `kubectl scale`. Two members leave

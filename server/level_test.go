@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/internal/host"
+	"github.com/kvd-io/kvd/server/host"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
 )

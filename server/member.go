@@ -8,19 +8,16 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	adoptnode "github.com/kvd-io/kvd/internal/feature/adopt/node"
-	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
-	"github.com/kvd-io/kvd/internal/net/certfile"
-	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/host"
-	"github.com/kvd-io/kvd/server/internal/monitor"
-	"github.com/kvd-io/kvd/server/internal/recovery"
-	"github.com/kvd-io/kvd/server/internal/seat"
-	"github.com/kvd-io/kvd/server/internal/serving"
-	"github.com/kvd-io/kvd/server/internal/tunnel"
-	"github.com/kvd-io/kvd/server/pods"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/feature/adopt"
+	"github.com/kvd-io/kvd/feature/tenant"
+	"github.com/kvd-io/kvd/feature/tenant/groups"
+	"github.com/kvd-io/kvd/internal/certfile"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/server/cluster"
+	"github.com/kvd-io/kvd/server/host"
+	"github.com/kvd-io/kvd/server/joining"
+	"github.com/kvd-io/kvd/server/recovery"
 )
 
 // Member is one running kvd process. It consists of the process-wide resources (the host), its
@@ -31,10 +28,10 @@ import (
 type Member struct {
 	host    *host.Host
 	cluster *cluster.Cluster
-	server  *serving.Service
-	tenants *tenantnode.Tenants
+	server  *Service
+	tenants *tenant.Tenants
 	// pods is nil unless a Kubernetes StatefulSet runs this member.
-	pods     *pods.PodKeeper
+	pods     *joining.PodKeeper
 	recovery *recovery.Node
 	process  *process
 }
@@ -47,7 +44,7 @@ func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
 	if err := auth.CheckTokenOption(cfg.AuthToken); err != nil {
 		return nil, err
 	}
-	if err := adoptnode.Run(ctx, cfg, cmp.Or(cfg.Logger, zap.NewNop())); err != nil {
+	if err := adopt.Run(ctx, cfg, cmp.Or(cfg.Logger, zap.NewNop())); err != nil {
 		return nil, err
 	}
 	m, err := startRuns(ctx, cfg, nil)
@@ -100,15 +97,15 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 	}
 	m.tenants, hosted.Recovery = hosted.Tenants, m.recovery.Feature()
 	m.recovery.Attach(m.cluster)
-	if m.server, err = serving.OpenService(m.cluster, hosted); err != nil {
+	if m.server, err = OpenService(m.cluster, hosted); err != nil {
 		return err
 	}
-	watcher := monitor.NewMonitor(m.cluster)
-	tenantMembers := &seat.TenantFactory{
-		HostCluster: m.cluster, Tunnels: tunnel.NewTunnels(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
+	watcher := NewMonitor(m.cluster)
+	tenantMembers := &TenantFactory{
+		HostCluster: m.cluster, Tunnels: groups.NewTunnels(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
 		Memory: memlimit.NewPools(0),
 	}
-	m.tenants.Register(m.host.Mesh.Registrar(), tenantnode.Runtime{Open: tenantMembers.Open, CheckSpace: spaceCheck(m.server.Space)})
+	m.tenants.Register(m.host.Mesh.Registrar(), tenant.Runtime{Open: tenantMembers.Open, CheckSpace: spaceCheck(m.server.Space)})
 	if err := m.host.Listen(m.cluster.Receiver(), tenantMembers.Tunnels); err != nil {
 		return err
 	}
@@ -208,7 +205,7 @@ func (m *Member) abandon(failure error) {
 	}
 	if _, restarts := errors.AsType[*recovery.Restart](failure); restarts && m.server != nil {
 		m.host.Log.Info(failure.Error())
-		m.server.API.Stop(serving.ClientGrace(m.host.Config.ElectionTimeout)) // let kvctl get its response
+		m.server.API.Stop(ClientGrace(m.host.Config.ElectionTimeout)) // let kvctl get its response
 	}
 	if m.cluster != nil {
 		m.cluster.RecordShutdown(failure)

@@ -19,14 +19,14 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/host"
+	"github.com/kvd-io/kvd/server/cluster"
+	"github.com/kvd-io/kvd/server/host"
 )
 
 // testCluster is a cluster whose members run in this process.
@@ -37,7 +37,7 @@ type testCluster struct {
 }
 
 // freeURL returns a URL with an unused port.
-func freeURL(t testing.TB) string { return "http://" + loopback.LoopbackAddress(t) }
+func freeURL(t testing.TB) string { return "http://" + testutil.LoopbackAddress(t) }
 
 func newCluster(t testing.TB, n int) *testCluster {
 	c := &testCluster{dir: t.TempDir(), members: make([]*Member, n)}

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/version"
 )
 

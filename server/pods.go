@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/pods"
+	"github.com/kvd-io/kvd/server/joining"
 )
 
 // openPods starts keeping the cluster's membership in sync with the Kubernetes StatefulSet that
@@ -16,12 +16,12 @@ func (m *Member) openPods() error {
 	if m.host.Config.KubernetesStatefulSet == "" {
 		return nil
 	}
-	set, err := pods.OpenStatefulSet(m.host.Config.KubernetesStatefulSet, os.Getenv)
+	set, err := joining.OpenStatefulSet(m.host.Config.KubernetesStatefulSet, os.Getenv)
 	if err != nil {
 		return fmt.Errorf("--kubernetes-stateful-set=%s: %w", m.host.Config.KubernetesStatefulSet, err)
 	}
-	m.pods = pods.NewPodKeeper(pods.PodConfig{
-		Set: set, Linger: pods.PodLinger, Pod: m.host.Config.Name, Joins: m.host.Config.JoinsByItself(),
+	m.pods = joining.NewPodKeeper(joining.PodConfig{
+		Set: set, Linger: joining.PodLinger, Pod: m.host.Config.Name, Joins: m.host.Config.JoinsByItself(),
 		Members: func() []*kvdpb.Member { return m.cluster.Placement.View().Members }, Absences: m.cluster.Placement.Absences,
 		Owner: m.cluster.Placement.Serving, Leave: m.leave, Needed: m.server.Safety.Awaited,
 		Remove: m.remove, Logger: m.host.Log.Named("pods"),
@@ -67,12 +67,12 @@ func (m *Member) leave(ctx context.Context) error {
 // zoneOfNode returns a function that asks Kubernetes for the zone of this member's node. It returns
 // nil unless the member runs in a StatefulSet and the pod's environment has the node's name.
 func zoneOfNode(cfg *config.Config) func(context.Context) (string, error) {
-	node := os.Getenv(pods.NodeVariable)
+	node := os.Getenv(joining.NodeVariable)
 	if cfg.KubernetesStatefulSet == "" || node == "" {
 		return nil
 	}
 	return func(ctx context.Context) (string, error) {
-		set, err := pods.OpenStatefulSet(cfg.KubernetesStatefulSet, os.Getenv)
+		set, err := joining.OpenStatefulSet(cfg.KubernetesStatefulSet, os.Getenv)
 		if err != nil {
 			return "", err
 		}

@@ -7,11 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/joining"
-	"github.com/kvd-io/kvd/server/internal/serving"
+	"github.com/kvd-io/kvd/server/joining"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
 )
@@ -42,7 +40,7 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 				}
 				probes++
 			}
-			again = time.After(backoff.BackoffDelay(minRemovalRetry, maxRemovalRetry, probes))
+			again = time.After(timeutil.BackoffDelay(minRemovalRetry, maxRemovalRetry, probes))
 		}
 		select {
 		case <-again:
@@ -103,7 +101,7 @@ func (m *Member) hasShards() (has bool) {
 // has not noticed its removal then reconnects and learns of it.
 func (m *Member) disconnectRemoved(ctx context.Context) {
 	// A removed member needs the connections to finish its clients' last requests.
-	disconnectDelay := 2 * serving.ClientGrace(m.host.Config.ElectionTimeout)
+	disconnectDelay := 2 * ClientGrace(m.host.Config.ElectionTimeout)
 	var pending sync.WaitGroup
 	defer pending.Wait()
 	var leaving []*kvdpb.Member

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
 )

@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/version"
 )
 

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/internal/recovery"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/server/recovery"
 	"github.com/kvd-io/kvd/version"
 )
 

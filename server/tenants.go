@@ -10,33 +10,32 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/backup/datadir"
-	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
+	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/datadir/space"
+	"github.com/kvd-io/kvd/feature/tenant"
+	"github.com/kvd-io/kvd/feature/tenant/groups"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/groups"
-	"github.com/kvd-io/kvd/server/internal/serving"
-	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/server/cluster"
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
 // newTenants creates the tenant manager of this host, and the TLS configuration of the client port.
-func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
+func newTenants(c *cluster.Cluster) (Hosted, error) {
 	h := c.Host
 	clientTLS, err := h.Config.ClientServerTLS()
 	if err != nil {
-		return serving.Hosted{}, fmt.Errorf("TLS of the client port: %w", err)
+		return Hosted{}, fmt.Errorf("TLS of the client port: %w", err)
 	}
-	ports, err := tenantnode.OpenPortLedger(h.Config.DataDir, &h.Config.Tenants)
+	ports, err := tenant.OpenPortLedger(h.Config.DataDir, &h.Config.Tenants)
 	if err != nil {
-		return serving.Hosted{}, err
+		return Hosted{}, err
 	}
-	former, err := tenantnode.RecordDomain(h.Config.DataDir, h.Config.Tenants.Domain)
+	former, err := tenant.RecordDomain(h.Config.DataDir, h.Config.Tenants.Domain)
 	if err != nil { // a full disk must not keep the member from starting
 		h.Log.Warn("this member may not recognize the tenants' names if --tenant-domain changes", zap.Error(err))
 	}
-	clientTLS = tenantnode.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
-	return serving.Hosted{TLS: clientTLS, Tenants: tenantnode.New(tenantnode.Config{
+	clientTLS = tenant.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
+	return Hosted{TLS: clientTLS, Tenants: tenant.New(tenant.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
 		Alive: c.Alive, Overloaded: h.Raft.Overloaded, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
 		Events: c.EventLog, Healthy: c.Fitness.Healthy,

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 // benchmarkClients runs b.N requests from concurrent clients, each with one request in flight, and
@@ -25,7 +25,7 @@ func benchmarkClients(b *testing.B, r *Replica, clients int, request func(i int)
 		next++
 		return next, next <= b.N
 	}
-	before := process.CPUTime()
+	before := pressure.CPUTime()
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range clients {
@@ -47,7 +47,7 @@ func benchmarkClients(b *testing.B, r *Replica, clients int, request func(i int)
 	}
 	wg.Wait()
 	b.StopTimer()
-	b.ReportMetric(float64(process.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
+	b.ReportMetric(float64(pressure.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
 }
 
 func BenchmarkPut(b *testing.B) {

@@ -14,8 +14,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/testutil/testseed"
+	"github.com/kvd-io/kvd/internal/testutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -72,7 +72,7 @@ const chaosKeys = 40
 func chaosKey(i int) string { return fmt.Sprintf("key-%02d", i) }
 
 func TestHistoryIsLinearizableUnderRandomFaults(t *testing.T) {
-	seed := testseed.NewSeed(t)
+	seed := testutil.NewSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 
 	c := &chaos{t: t, seq: newFakeSequencer(), g: newFakeGroup(t), stop: make(chan struct{})}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -166,7 +166,7 @@ func FuzzShardCommand(f *testing.F) {
 		require.NoError(t, err)
 		var again shardstate.State
 		err = again.Load(record, s.AppendProgress(nil))
-		if newer := (*protocheck.UnknownFieldError)(nil); errors.As(err, &newer) {
+		if newer := (*protoutil.UnknownFieldError)(nil); errors.As(err, &newer) {
 			return // the command was of a newer kvd, whose state this one leaves alone
 		}
 		require.NoError(t, err)

@@ -10,14 +10,14 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/keycache"
-	"github.com/kvd-io/kvd/shard/internal/txn"
+	"github.com/kvd-io/kvd/shard/keycache"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/txn"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -57,8 +57,8 @@ type Config struct {
 	// OnFailed is called once, on the apply goroutine, if corruption prevents the replica from
 	// applying its log. The replica must then be replaced.
 	OnFailed func(shard uint64, err error)
-	// Replaceable reports whether other replicas can serve the shard while this one is corrupt. It may
-	// be nil.
+	// Replaceable reports whether other replicas can serve the shard while this one is corrupt. It
+	// may be nil.
 	Replaceable func(shard uint64) bool
 
 	// Level returns the cluster compatibility level as applied by this member. The default is the

@@ -13,7 +13,7 @@
 //     log).
 //
 // File names share a prefix per topic: txn (cross-shard transactions), merge, lease (keys and
-// records of client leases; package lease/lessor runs their timers), read (reads and the read
+// records of client leases; package shard/lessor runs their timers), read (reads and the read
 // lease) and write.
 //
 // # How it works
@@ -34,7 +34,7 @@
 //   - A linearizable read follows the steps of type read, whose comment also explains why one
 //     reading of the sequencer's clock is enough. [Replica.Resolve] does the same for the whole
 //     shard.
-//   - A step of a cross-shard transaction goes to package shard/internal/txn (txn.go).
+//   - A step of a cross-shard transaction goes to package shard/txn (txn.go).
 //
 // keycache.Heads and keycache.Snapshots cache what single-key writes and reads need from the store.
 // A request that needs more continues on [Workers]. A write requests its latches before that, so
@@ -85,4 +85,15 @@
 // TestRequestsAboveAdmissionLimitsAreRejected covers the limits. The scripts direct_successor and
 // other_epoch_between in testdata cover writes that outlive their epoch. No check covers the lock
 // order, except that a deadlock fails a simulation.
+//
+// # MERGED shard internal keysample
+//
+// Package keysample samples the keys of a shard's requests, and finds the keys at which a split
+// would divide the load.
+//
+// A split key must divide the older and the newer half of the sample alike. That excludes ascending
+// keys, whose load would all go to one side. Few requests may cross it, because they would become
+// cross-shard requests.
+//
+// A sample holds at most 512 requests, with two keys of up to 2 KiB each.
 package shard

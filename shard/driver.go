@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -124,7 +124,7 @@ func (d *driver) drive(ctx context.Context) {
 	if !d.catchUp(ctx) {
 		return
 	}
-	delay := backoff.NewBackoff(driveRetryFirst, driveRetryMax)
+	delay := timeutil.NewBackoff(driveRetryFirst, driveRetryMax)
 	for ctx.Err() == nil {
 		changed := d.r.changes()
 		acted, err := d.step(ctx)
@@ -147,7 +147,7 @@ func (d *driver) drive(ctx context.Context) {
 // catchUp waits until this replica has applied all committed entries, so that its ownership claim
 // is based on the current epoch. It returns false if ctx ends first.
 func (d *driver) catchUp(ctx context.Context) bool {
-	delay := backoff.NewBackoff(catchUpFirst, driveRetryMax)
+	delay := timeutil.NewBackoff(catchUpFirst, driveRetryMax)
 	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, d.cfg.scaled(catchUpTimeout))
 		err := d.cfg.Raft.ReadIndex(attempt)

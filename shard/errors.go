@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/txn"
+	"github.com/kvd-io/kvd/shard/txn"
 )
 
 // A Request fails with one of these errors, an etcd error (package rpctypes) or a context error.

@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/internal/latchwait"
-	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
+	"github.com/kvd-io/kvd/shard/pipeline"
 )
 
 // holder is the state of a request that has passed admission control, takes latches and gets
@@ -24,7 +23,7 @@ type holder struct {
 	t     *tenure
 	req   *Request
 	guard latch.Guard
-	wait  latchwait.Wait
+	wait  latch.Wait
 	// spans are the keys that the request touches, and latches its latches on them.
 	spans   []keyspace.Span
 	latches []latch.Latch
@@ -54,8 +53,8 @@ type sender interface {
 	respond(error)
 }
 
-// acquireLatches requests w.latches; see [latchwait.Wait.Acquire].
-func (w *holder) acquireLatches(waiter latchwait.TimedWaiter) latch.Status {
+// acquireLatches requests w.latches; see [latch.Wait.Acquire].
+func (w *holder) acquireLatches(waiter latch.TimedWaiter) latch.Status {
 	return w.wait.Acquire(w.req.Ctx, w.t.latches, &w.guard, w.latches, waiter)
 }
 
@@ -98,8 +97,8 @@ func (w *holder) letGo() {
 	w.t.pipeline.Discharge(w.out.Size)
 }
 
-// firstResponse marks the request as answered. It returns true only for the first caller, which must
-// then send the response.
+// firstResponse marks the request as answered. It returns true only for the first caller, which
+// must then send the response.
 func (w *holder) firstResponse() bool {
 	if !w.responded.CompareAndSwap(false, true) {
 		return false

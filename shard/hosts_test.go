@@ -16,8 +16,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -101,7 +101,7 @@ func newHosts(t testing.TB, n int) *hosts {
 func makeHosts(t testing.TB, n int) *hosts {
 	h := &hosts{t: t, dir: t.TempDir(), seq: newRunningSequencer()}
 	for i := range n {
-		h.members = append(h.members, &host{id: uint64(i + 1), addr: loopback.LoopbackAddress(t)})
+		h.members = append(h.members, &host{id: uint64(i + 1), addr: testutil.LoopbackAddress(t)})
 	}
 	t.Cleanup(func() {
 		for _, m := range h.members {

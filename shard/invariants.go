@@ -1,7 +1,7 @@
 package shard
 
 import (
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )

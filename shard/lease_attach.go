@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/internal/spanset"
+	"github.com/kvd-io/kvd/shard/latch"
 )
 
 // Leases is the shard's interface to the rest of the cluster for client leases.
@@ -119,7 +119,7 @@ func (a *attachments) attachable(lease int64, key []byte) bool {
 // then calls done. It does not block. refused means that one of the leases does not exist. That is
 // an error only if the transaction takes a branch that uses this lease.
 func (a *attachments) Ensure(leases []int64, spans []keyspace.Span, done func(refused bool, err error)) {
-	a.step(leases, spanset.Hull(spans), false, done)
+	a.step(leases, latch.Hull(spans), false, done)
 }
 
 func (a *attachments) step(leases []int64, span keyspace.Span, refused bool, done func(bool, error)) {

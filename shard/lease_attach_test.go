@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/internal/spanset"
+	"github.com/kvd-io/kvd/shard/latch"
 )
 
 // spanNotes is a fake Leases that accepts every registration and records its span.
@@ -36,14 +36,14 @@ func TestLeaseAttachesOnlyKeysInItsRegisteredRange(t *testing.T) {
 	require.True(t, a.attachable(1, user("b")))
 	require.False(t, a.attachable(1, user("m")))
 	require.False(t, a.attachable(2, user("b")))
-	require.True(t, a.Covers(1, spanset.Hull([]keyspace.Span{span("a", "b"), span("l", "m")})))
-	require.False(t, a.Covers(1, spanset.Hull([]keyspace.Span{span("a", "b"), span("l", "n")})))
+	require.True(t, a.Covers(1, latch.Hull([]keyspace.Span{span("a", "b"), span("l", "m")})))
+	require.False(t, a.Covers(1, latch.Hull([]keyspace.Span{span("a", "b"), span("l", "n")})))
 
 	// A request for keys outside the registered span registers the lease again, for the whole
 	// shard.
 	done := make(chan error, 1)
 	require.True(t, a.Ready(1, span("b", "c"), nil))
-	require.False(t, a.Ready(1, spanset.Hull([]keyspace.Span{span("b", "c"), span("n", "o")}), func(err error) { done <- err }))
+	require.False(t, a.Ready(1, latch.Hull([]keyspace.Span{span("b", "c"), span("n", "o")}), func(err error) { done <- err }))
 	require.Equal(t, served, <-notes.spans)
 	require.NoError(t, <-done)
 	require.True(t, a.attachable(1, user("n")))

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/spanset"
+	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -85,7 +85,7 @@ func (t *tenure) planDeletion(record *kvdpb.LeaseRecord) (*pb.TxnRequest, error)
 	defer sn.Close()
 	txn, size, tooMany := &pb.TxnRequest{}, 0, false
 	unchanged := &pb.Compare_ModRevision{ModRevision: sn.LastRevision() + 1}
-	err := sn.Leased(record.Id, spanset.Hull(spans), func(encoded []byte) bool {
+	err := sn.Leased(record.Id, latch.Hull(spans), func(encoded []byte) bool {
 		size += len(encoded)
 		if tooMany = len(txn.Success) == maxLocalKeys || size > maxLocalKeyBytes; tooMany {
 			return false

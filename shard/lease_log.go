@@ -10,8 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -187,7 +186,7 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 	// result becomes ErrSpanMoving.
 	var result error
 	encoded, unsure := c.encoded, false
-	delays := backoff.NewBackoff(driveRetryFirst, driveRetryMax)
+	delays := timeutil.NewBackoff(driveRetryFirst, driveRetryMax)
 	// inTurn means that all earlier lease commands had been applied when c was last proposed. A
 	// rejection as out of sequence then proves that an earlier proposal of c has already applied.
 	for inTurn := previous == nil; ; inTurn = true {

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/lease/lessor"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/lessor"
 )
 
 // After a failed checkpoint, keep-alives are still served from memory without waiting for the log.

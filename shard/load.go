@@ -6,11 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/admission/pressure"
+	"github.com/kvd-io/kvd/internal/pressure"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/keysample"
 )
 
 // Load is an owner's report of a shard's size and traffic.
@@ -92,7 +91,7 @@ func (r *Replica) SampleRequests(on bool) (boundaries []*kvdpb.LoadBoundary, obs
 		return nil, ""
 	}
 	if s == nil {
-		s = new(keysample.KeySample)
+		s = new(KeySample)
 		r.traffic.sample.Store(s)
 	}
 	s.Adapt(r.traffic.reads.Load() + r.traffic.writes.Load())
@@ -165,8 +164,8 @@ type traffic struct {
 	batchedReads atomic.Int64
 	// writeSample has the keys of some writes. sample includes reads, and exists only while the
 	// balancer looks for split keys.
-	writeSample keysample.KeySample
-	sample      atomic.Pointer[keysample.KeySample]
+	writeSample KeySample
+	sample      atomic.Pointer[KeySample]
 
 	mu struct {
 		sync.Mutex

@@ -10,16 +10,16 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
-	"github.com/kvd-io/kvd/internal/request/tracing"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/shard/internal/txn"
+	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/shard/txn"
 )
 
 // machine is the working state of the apply goroutine.
@@ -185,7 +185,7 @@ func (m *machine) applyWriteGroup(entries []multiraft.Entry) error {
 	for len(m.batches) < len(entries) {
 		m.batches = append(m.batches, command.Batch{})
 	}
-	if tracing.TracingEnabled() {
+	if reqctx.TracingEnabled() {
 		m.began = time.Now()
 	}
 	staged := m.r.store.Load().NewBatch()

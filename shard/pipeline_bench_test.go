@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -61,7 +61,7 @@ func benchmarkPutShards(b *testing.B, shards, clients int) {
 	entries := h.members[0].raft.Stats()
 	latencies := make([][]time.Duration, clients)
 	var wg sync.WaitGroup
-	before := process.CPUTime()
+	before := pressure.CPUTime()
 	b.ResetTimer()
 	for c := range clients {
 		wg.Go(func() {
@@ -80,7 +80,7 @@ func benchmarkPutShards(b *testing.B, shards, clients int) {
 	}
 	wg.Wait()
 	b.StopTimer()
-	b.ReportMetric(float64(process.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
+	b.ReportMetric(float64(pressure.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
 	after := h.members[0].raft.Stats()
 	b.ReportMetric(float64(after.Proposed-entries.Proposed)/float64(b.N), "entries/op")
 	b.ReportMetric(float64(after.Log.Writes.Count-entries.Log.Writes.Count)/float64(b.N), "syncs/op")

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/kvd-io/kvd/multiraft"
-	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/pipeline"
 )
 
 // Raft is the shard's raft group. Its methods match those of *multiraft.Host, which [Bind] adapts.

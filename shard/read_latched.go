@@ -7,11 +7,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/store/overlay"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/shard/internal/keycache"
+	"github.com/kvd-io/kvd/shard/keycache"
 )
 
 // latchedReader reads the newest state of keys that its request has latched. It uses cached key
@@ -24,14 +23,14 @@ type latchedReader struct {
 	// bulkBytes is the size of the bulk deletes that the request has planned.
 	bulkBytes int64
 	// staged is the result of unapplied, or nil before its first call.
-	staged *overlay.OverlayWrites
+	staged *eval.OverlayWrites
 }
 
-var noWrites overlay.OverlayWrites
+var noWrites eval.OverlayWrites
 
 // unapplied returns the committed writes that the store may lack. They must be loaded before the
 // store or the key cache is read, because they may be applied at any time.
-func (r *latchedReader) unapplied() *overlay.OverlayWrites {
+func (r *latchedReader) unapplied() *eval.OverlayWrites {
 	if r.staged == nil {
 		r.staged = &noWrites
 		if w := r.t.parts.Unapplied(); w != nil {
@@ -46,7 +45,7 @@ func (r *latchedReader) at(rev int64) eval.Reader {
 	if rev != 0 || r.unapplied() == &noWrites {
 		return r.snapshot()
 	}
-	return overlay.OverlayReader{Writes: r.staged, Base: r.snapshot()}
+	return eval.OverlayReader{Writes: r.staged, Base: r.snapshot()}
 }
 
 func (r *latchedReader) snapshot() *mvcc.Snapshot {

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/slowest"
+	"github.com/kvd-io/kvd/internal/logging"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -39,7 +39,7 @@ type Replica struct {
 	counters counters
 	surveyed atomic.Pointer[survey]
 	traffic  traffic
-	slow     *slowest.SlowestList[SlowWrite]
+	slow     *logging.SlowestList[SlowWrite]
 	// slack limits how much a merge may extend the TTLs of client leases.
 	slack  slackBudget
 	passes passCounter

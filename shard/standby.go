@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/pipeline"
 )
 
 // History applies the source cluster's events, with their revisions, while this cluster is a

@@ -6,10 +6,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/txn"
+	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/shard/txn"
 )
 
 // init registers the commands of the test scripts for parallel commits, which begin with "cluster

@@ -16,14 +16,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/coordinator"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/shard/txn"
 )
 
 // TestReplicaMatchesExpectedOutputInScriptedScenarios runs the test scripts (stories) in testdata.

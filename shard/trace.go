@@ -6,8 +6,8 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 
-	"github.com/kvd-io/kvd/internal/base/slowest"
-	"github.com/kvd-io/kvd/internal/request/tracing"
+	"github.com/kvd-io/kvd/internal/logging"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // writeTrace records when a traced write reached each stage. The trace spans are created when the
@@ -22,7 +22,7 @@ type writeTrace struct {
 
 // newWriteTrace returns nil for a write that is not traced. All methods accept a nil receiver.
 func newWriteTrace(req *Request) *writeTrace {
-	if !tracing.Sampled(req.Ctx) {
+	if !reqctx.Sampled(req.Ctx) {
 		return nil
 	}
 	return &writeTrace{began: time.Now()}
@@ -70,10 +70,10 @@ func (t *writeTrace) end(w *holder) {
 	}
 	evaluating, queued, applying := at(&t.evaluating), at(&t.queued), at(&t.applying)
 	shard := attribute.Int64("kvd.shard", int64(w.first.cfg.Shard))
-	tracing.RecordPastSpan(w.req.Ctx, "shard.latch", t.began, or(evaluating, now), shard)
-	tracing.RecordPastSpan(w.req.Ctx, "shard.evaluate", evaluating, or(queued, now), shard)
-	tracing.RecordPastSpan(w.req.Ctx, "shard.propose", queued, or(applying, now), shard)
-	tracing.RecordPastSpan(w.req.Ctx, "shard.apply", applying, now, shard)
+	reqctx.RecordPastSpan(w.req.Ctx, "shard.latch", t.began, or(evaluating, now), shard)
+	reqctx.RecordPastSpan(w.req.Ctx, "shard.evaluate", evaluating, or(queued, now), shard)
+	reqctx.RecordPastSpan(w.req.Ctx, "shard.propose", queued, or(applying, now), shard)
+	reqctx.RecordPastSpan(w.req.Ctx, "shard.apply", applying, now, shard)
 }
 
 const (
@@ -94,8 +94,8 @@ type SlowWrite struct {
 	Latched, Queued, Committed time.Duration
 }
 
-func newSlowWrites() *slowest.SlowestList[SlowWrite] {
-	return slowest.NewSlowestList[SlowWrite](slowWrites, slowSpan)
+func newSlowWrites() *logging.SlowestList[SlowWrite] {
+	return logging.NewSlowestList[SlowWrite](slowWrites, slowSpan)
 }
 
 // noteSlow records a write if it is among the slowest recent ones.
@@ -104,12 +104,12 @@ func (t *tenure) noteSlow(revision int64, began, queued, proposed, now time.Time
 	if !t.slowWrites().Wants(took, now) {
 		return
 	}
-	t.slowWrites().Add(slowest.SlowestEntry[SlowWrite]{At: now, Took: took, What: SlowWrite{
+	t.slowWrites().Add(logging.SlowestEntry[SlowWrite]{At: now, Took: took, What: SlowWrite{
 		Shard: t.cfg.Shard, Revision: revision, Latched: queued.Sub(began), Queued: proposed.Sub(queued), Committed: now.Sub(proposed),
 	}})
 }
 
 // Slowest returns the slowest recent writes that this replica served as the owner.
-func (r *Replica) Slowest(now time.Time) []slowest.SlowestEntry[SlowWrite] {
+func (r *Replica) Slowest(now time.Time) []logging.SlowestEntry[SlowWrite] {
 	return r.slow.Entries(now)
 }

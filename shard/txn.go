@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/txn"
+	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/shard/txn"
 )
 
 // TxnResolver finishes cross-shard transactions whose coordinator has failed, and knows the state

@@ -6,14 +6,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/internal/store/partlist"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/shard/internal/txn"
+	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/shard/txn"
 )
 
 // commitRecord decodes the transaction record in t, a write that commits a cross-shard transaction.
@@ -196,7 +195,7 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 		}
 		group := string(p.Txn)
 		m.r.offered.Store(&group)
-		m.r.cfg.Sink.Staged(m.r.cfg.Shard, group, partlist.CountParts(p), func() ([]Event, error) {
+		m.r.cfg.Sink.Staged(m.r.cfg.Shard, group, crossshard.CountParts(p), func() ([]Event, error) {
 			txns, err := txn.DecodeStaged(p.Staged)
 			return eventsOf(countEffects(txns), txns), err
 		})

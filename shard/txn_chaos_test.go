@@ -16,10 +16,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/store/coordinator"
-	"github.com/kvd-io/kvd/internal/testutil/testseed"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/router/coordinator"
 )
 
 // groupOp is a finished request of a client. A write puts a unique value into all its keys. seen
@@ -34,7 +34,7 @@ type groupOp struct {
 // Three coordinators, plain writes and reads compete for a few keys. Meanwhile messages are lost or
 // late, and shards lose their owners and uncommitted entries.
 func TestGroupsAreAtomicAndLinearizableUnderRandomFaults(t *testing.T) {
-	seed := testseed.NewSeed(t)
+	seed := testutil.NewSeed(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startShards(t, 3, "3", "6")
 		c.setIntercept(unreliableNetwork(rand.New(rand.NewPCG(seed, 0))))

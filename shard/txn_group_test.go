@@ -15,10 +15,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/internal/spanset"
+	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
@@ -67,7 +67,7 @@ func twoShards(t *testing.T, at string) (left, right *Replica, c *shardSet) {
 func (c *shardSet) call(req *Request) <-chan answer {
 	w := write{holder: holder{req: req}}
 	w.prepare()
-	keys := spanset.Hull(w.spans)
+	keys := latch.Hull(w.spans)
 	if r := c.ownerOf(keys.Start); r != nil && r.view.Load().Span.ContainsSpan(keys) {
 		return call(r, req)
 	}

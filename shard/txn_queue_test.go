@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/router/coordinator"
 )
 
 // competingLoad runs clients on eight shards whose commits take one round trip of virtual time. The

@@ -7,10 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/crossshard"
 )
 
 func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
@@ -58,7 +58,7 @@ func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
 // pack replaces the participants of s with a packed list.
 func pack(s *kvdpb.PartStage) {
 	for _, p := range s.Participants {
-		s.PackedParticipants = partlist.AppendPart(s.PackedParticipants, partlist.Participant{Key: p.Start})
+		s.PackedParticipants = crossshard.AppendPart(s.PackedParticipants, crossshard.Participant{Key: p.Start})
 	}
 	s.Participants = nil
 }

@@ -3,8 +3,8 @@ package shard
 import (
 	"runtime"
 
-	"github.com/kvd-io/kvd/internal/base/workers"
-	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/shard/pipeline"
 )
 
 // Workers runs slow tasks (large ranges, evaluation that reads the disk) on a bounded number of
@@ -13,7 +13,7 @@ import (
 // Replicas that share Workers also share a sequencer and propose their writes together.
 type Workers struct {
 	// lookups runs the requests that read only single keys, so that they do not queue behind scans.
-	tasks, lookups *workers.WorkerPool
+	tasks, lookups *syncutil.WorkerPool
 	committer      pipeline.GroupCommitter
 }
 
@@ -27,7 +27,7 @@ func NewWorkers(limit int) *Workers {
 	if limit <= 0 {
 		limit = workersPerCore * runtime.GOMAXPROCS(0)
 	}
-	return &Workers{tasks: workers.NewWorkerPool(limit), lookups: workers.NewWorkerPool(limit)}
+	return &Workers{tasks: syncutil.NewWorkerPool(limit), lookups: syncutil.NewWorkerPool(limit)}
 }
 
 // Go queues the task to run on a worker goroutine.

@@ -9,15 +9,14 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/invariants"
-	"github.com/kvd-io/kvd/internal/store/overlay"
+	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/pipeline"
 )
 
 // writeChain commits conflicting writes in one Raft entry. A write holds its latches until it is
@@ -44,7 +43,7 @@ import (
 //  3. All latches are held before the revisions are requested, and until the chain has applied.
 //     Reads therefore wait for a chain as they do for a single write.
 //  4. A request joins only if its result does not depend on the numeric values of the revisions
-//     that the chain will get (overlay.RevisionBound), and if it has the head's auth version.
+//     that the chain will get (eval.RevisionBound), and if it has the head's auth version.
 //  5. A request without effects reports the revision just before that of the next write in the
 //     chain. By invariant 3, its keys had at that revision the state that it read.
 //
@@ -132,7 +131,7 @@ func (c *writeChain) addWaiters() {
 	floor := t.reachedRevision()
 	accept := func(waiter latch.Waiter) bool {
 		next, ok := waiter.(*write)
-		return ok && c.accepts(next) && overlay.RevisionBound(next.req.Txn) <= floor
+		return ok && c.accepts(next) && eval.RevisionBound(next.req.Txn) <= floor
 	}
 	for !c.full() {
 		next, ok := t.latches.Absorb(&c.head.guard, accept).(*write)
@@ -399,11 +398,11 @@ func (q *chainQueue) run(t *tenure) {
 
 // chainReader reads keys as they will be after the earlier writes of a [writeChain].
 type chainReader struct {
-	overlay.OverlayReader
+	eval.OverlayReader
 	eval.Attacher
 	stored latchedReader
 	// written has the changes of the chain's first seen writes.
-	written overlay.OverlayWrites
+	written eval.OverlayWrites
 	seen    int
 	// bytes is the size of the keys and values that have been read.
 	bytes int
@@ -432,7 +431,7 @@ func (r *chainReader) advance(chain []*pipeline.Write) {
 	r.Writes, r.Base, r.Attacher = &r.written, &r.stored, &r.stored
 	r.scanLeft = maxChainScanBytes
 	for ; r.seen < len(chain); r.seen++ {
-		r.written.Add(overlay.Provisional(r.seen), chain[r.seen].Txn.Effects)
+		r.written.Add(eval.Provisional(r.seen), chain[r.seen].Txn.Effects)
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/kvd-io/kvd/internal/testutil/testseed"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -56,8 +56,8 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, cfg Config, opts ...grpc.ServerOption) *cluster {
-	seed := testseed.NewSeed(t)
-	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testseed.SharedRand(seed), work: map[uint64]chan int{}}
+	seed := testutil.NewSeed(t)
+	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testutil.SharedRand(seed), work: map[uint64]chan int{}}
 	w := &world{t: t, shards: map[uint64]*simShard{}, rev: 1, sole: true}
 	c.mu.world = w
 	cfg.Stores, cfg.Resolver, cfg.Revisions = c, c, c

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -81,9 +81,9 @@ type Config struct {
 	Owner func(shard uint64) (member uint64)
 	// Leaves reports whether another member has announced that it is stopping.
 	Leaves func(member uint64) bool
-	// Quarantined reports whether the local replica of a shard has diverged from the other replicas, so
-	// that the events of its keys must come from another member. Call MapChanged when the result
-	// changes.
+	// Quarantined reports whether the local replica of a shard has diverged from the other
+	// replicas, so that the events of its keys must come from another member. Call MapChanged when
+	// the result changes.
 	Quarantined func(shard uint64) bool
 	// AwaitTurn implements fair queuing of CPU time among the tenants of a host. A watch that
 	// catches up on a long history calls it before each read after the first, and calls release

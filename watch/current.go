@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -28,7 +28,7 @@ type reading struct {
 // compacted values, even though replicas and buffered events may still hold them.
 func (h *Hub) recordGrant(g ownership.Grant) reading {
 	h.saw(g.First)
-	atomicmax.RaiseAtomic(&h.compacted, g.Reading.CompactRevision)
+	syncutil.RaiseAtomic(&h.compacted, g.Reading.CompactRevision)
 	return reading{revision: g.First, compacted: g.Reading.CompactRevision, confirmed: true, auth: g.Reading.AuthVersion}
 }
 

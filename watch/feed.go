@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -336,7 +336,7 @@ func (f *feeds) isOpen(s *segment) bool {
 // could miss events.
 func (f *feeds) awaitApplied(ctx context.Context, s *segment, index uint64) error {
 	changed := make(chan struct{}, 1)
-	t := f.hub.live.newTask(func() { notify.Wake(changed) })
+	t := f.hub.live.newTask(func() { syncutil.Wake(changed) })
 	s.source.follow(t)
 	defer s.source.unfollow(t)
 	for {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/shard"
 )
 

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -76,7 +76,7 @@ func (f *feedServer) Follow(req *kvdpb.FollowRequest, stream grpc.ServerStreamin
 		return err
 	}
 	changed := make(chan struct{}, 1)
-	t := f.hub.live.newTask(func() { notify.Wake(changed) })
+	t := f.hub.live.newTask(func() { syncutil.Wake(changed) })
 	s.subscribe(t)
 	defer s.unsubscribe(t)
 	s.source.follow(t)

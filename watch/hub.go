@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
+	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -164,7 +164,7 @@ func (h *Hub) newSource(id uint64, local bool) *source {
 	return &source{shard: id, local: local, serial: h.sourceSerial.Add(1)}
 }
 
-func (h *Hub) saw(rev int64) { atomicmax.RaiseAtomic(&h.seen, rev) }
+func (h *Hub) saw(rev int64) { syncutil.RaiseAtomic(&h.seen, rev) }
 
 // fail panics because an event or response violates the watch guarantees. Continuing would
 // deliver events out of order.
@@ -186,7 +186,7 @@ func (h *Hub) Restored(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRe
 
 func (h *Hub) open(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64) {
 	h.saw(lastRevision)
-	atomicmax.RaiseAtomic(&h.revisions.passed, lastRevision)
+	syncutil.RaiseAtomic(&h.revisions.passed, lastRevision)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	src := h.mu.locals[id]
@@ -242,7 +242,7 @@ func (h *Hub) Applied(id uint64, applied uint64, events []shard.Event) {
 			seg.credit(src.mu.last)
 		}
 		if !keep {
-			atomicmax.RaiseAtomic(&h.revisions.passed, src.mu.last)
+			syncutil.RaiseAtomic(&h.revisions.passed, src.mu.last)
 		} else {
 			if taken == len(events) {
 				// Record the revisions as complete before waking the groups. Otherwise the groups

@@ -3,7 +3,7 @@ package watch
 import (
 	"bytes"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 

@@ -3,7 +3,7 @@ package watch
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/memlimit"
 )
 
 // This file charges a tenant's watches and queued events to its memory budget (Config.Memory).

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -224,9 +224,9 @@ func (r *resolver) onResponse(rd *round, res shard.Resolved) {
 	}
 }
 
-// respondedLocked records that the query for segment s in the batch rd has ended. It reports whether
-// the shard's owner must be queried again, because the segment's resolved revision is still too
-// low.
+// respondedLocked records that the query for segment s in the batch rd has ended. It reports
+// whether the shard's owner must be queried again, because the segment's resolved revision is still
+// too low.
 func (r *resolver) respondedLocked(rd *round, s *segment) (again bool) {
 	w := r.mu.wanted[s]
 	if w == nil || w.queriedIn != rd {

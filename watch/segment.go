@@ -5,7 +5,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 

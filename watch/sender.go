@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // Run passes the stream's responses to send, one at a time and in order, until ctx ends, the stream
@@ -76,7 +76,7 @@ func (s *Stream) flush(send func(*Response) error) (sent bool, err error) {
 		}
 	}
 	if len(items) > 0 {
-		notify.Wake(s.drainedc)
+		syncutil.Wake(s.drainedc)
 	}
 	return len(items) > 0 || len(resume) > 0, err
 }

@@ -3,7 +3,7 @@ package watch
 import (
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -44,9 +44,9 @@ type source struct {
 // their Raft index. When the queue is full, the oldest response is dropped.
 const maxResponses = 4
 
-// onResponse processes a resolved revision that the shard's owner has reported. The report advances the
-// segments within the span that it names. It is ignored unless the owner and this source have the
-// same descriptor generation. If this source has not applied the report's Raft index yet, the
+// onResponse processes a resolved revision that the shard's owner has reported. The report advances
+// the segments within the span that it names. It is ignored unless the owner and this source have
+// the same descriptor generation. If this source has not applied the report's Raft index yet, the
 // report is queued until then, and answer returns true.
 func (s *source) onResponse(r shard.Resolved) (waiting bool) {
 	s.mu.Lock()

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/invariants"
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -71,7 +71,8 @@ type Stream struct {
 	cost atomic.Int64
 	// paused is the task of a catch-up group that waits for the queue to shrink, or nil.
 	paused atomic.Pointer[task]
-	// progressPending is set while a progress notification is pending, for the stream or for one watcher.
+	// progressPending is set while a progress notification is pending, for the stream or for one
+	// watcher.
 	progressPending atomic.Bool
 	// response is the buffer that the sending goroutine reuses for every response.
 	response Response
@@ -410,7 +411,7 @@ func (s *Stream) enqueueLocked(it item) (seq uint64) {
 	return seq
 }
 
-func (s *Stream) signal() { notify.Wake(s.wakec) }
+func (s *Stream) signal() { syncutil.Wake(s.wakec) }
 
 // Recheck cancels the watches of the stream that the client is no longer permitted to have. It
 // calls permit with each watch's key and range end, in etcd's form. If permit returns an error, the

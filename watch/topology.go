@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 

@@ -625,8 +625,8 @@ func (tw *twin) heal() {
 	}
 }
 
-// respondToRounds ends the hub's waits for missing revisions, and answers all pending queries to shard
-// owners, except for shards that were merged away.
+// respondToRounds ends the hub's waits for missing revisions, and answers all pending queries to
+// shard owners, except for shards that were merged away.
 func (tw *twin) respondToRounds() {
 	tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 	tw.step()

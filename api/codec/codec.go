@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/net/buffers"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/router/wire"
 )
 
@@ -202,14 +202,14 @@ func buffer(size int) (b *[]byte, done func(*[]byte) mem.Buffer) {
 		s := make([]byte, 0, size)
 		return &s, sliceBuffer
 	}
-	b = buffers.BufferPool.Get(size)
+	b = protoutil.BufferPool.Get(size)
 	*b = (*b)[:0]
 	return b, pooledBuffer
 }
 
 func sliceBuffer(b *[]byte) mem.Buffer { return mem.SliceBuffer(*b) }
 
-func pooledBuffer(b *[]byte) mem.Buffer { return mem.NewBuffer(b, buffers.BufferPool) }
+func pooledBuffer(b *[]byte) mem.Buffer { return mem.NewBuffer(b, protoutil.BufferPool) }
 
 // Unmarshal implements encoding.CodecV2.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -226,7 +226,7 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.RangeResponse:
 		return wire.Unmarshal(own(data), v.(proto.Message))
 	case proto.Message:
-		b := data.MaterializeToBuffer(buffers.BufferPool)
+		b := data.MaterializeToBuffer(protoutil.BufferPool)
 		defer b.Free()
 		return proto.Unmarshal(b.ReadOnlyData(), m)
 	}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // Factor is how much larger a request may be in JSON than in protobuf. Base64 adds a third to keys
@@ -50,7 +50,7 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 		runtime.WithForwardResponseRewriter(omitLargeRange),
 		runtime.WithMetadata(func(ctx context.Context, r *http.Request) metadata.MD {
 			added, _ := metadata.FromOutgoingContext(ctx) // by an enclosing HTTP handler
-			return metadata.Join(added, metadata.Pairs(remote.GatewayCertificate, remote.CommonName(r.TLS)))
+			return metadata.Join(added, metadata.Pairs(reqctx.GatewayCertificate, reqctx.CommonName(r.TLS)))
 		}),
 		runtime.WithErrorHandler(func(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 			runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, r, causeOf(ctx, err))

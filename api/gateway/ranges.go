@@ -13,7 +13,7 @@ import (
 	"google.golang.org/genproto/googleapis/api/httpbody"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/net/buffers"
+	"github.com/kvd-io/kvd/internal/protoutil"
 )
 
 const (
@@ -39,8 +39,8 @@ func (j largeJSON) writeLargeRange(ctx context.Context, to http.ResponseWriter, 
 		return nil
 	}
 	r := m.(*pb.RangeResponse)
-	buffer := buffers.BufferPool.Get(flushBytes + 2*chunkBytes)
-	defer buffers.BufferPool.Put(buffer)
+	buffer := protoutil.BufferPool.Get(flushBytes + 2*chunkBytes)
+	defer protoutil.BufferPool.Put(buffer)
 	w := jsonWriter{to: to, text: append((*buffer)[:0], '{')}
 	if r.Header != nil {
 		w.name("header")

@@ -11,8 +11,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/kvd-io/kvd/backup/extsort"
-	"github.com/kvd-io/kvd/internal/disk/scratch"
+	"github.com/kvd-io/kvd/internal/diskutil"
+	"github.com/kvd-io/kvd/internal/extsort"
 )
 
 // Reader reads a snapshot file. It is not safe for concurrent use, except that VerifySum or Sum may
@@ -260,7 +260,7 @@ const countBytes = 64 << 20
 // countKeys returns the number of keys that exist at the last revision, and that revision. To bound
 // its memory, it sorts the keys' hashes, if necessary in the system's temporary directory.
 func (r *Reader) countKeys(ctx context.Context) (keys int, revision int64, err error) {
-	sorter := extsort.New(extsort.Options{Bytes: countBytes, Space: scratch.ScratchDir(os.TempDir()), MemoryFallback: true})
+	sorter := extsort.New(extsort.Options{Bytes: countBytes, Space: diskutil.ScratchDir(os.TempDir()), MemoryFallback: true})
 	defer func() { err = errors.Join(err, sorter.Close()) }()
 	if err := r.Rows(ctx, func(rev Revision, kv *KeyValue) error {
 		id, exists := sha256.Sum256(kv.Key), []byte{1}

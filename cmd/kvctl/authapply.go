@@ -12,12 +12,9 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kvd-io/kvd/cmd/internal/grants"
-	"github.com/kvd-io/kvd/internal/base/passwordfile"
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/output"
-	"github.com/kvd-io/kvd/internal/cli/yamlfile"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/internal/passwords"
 )
 
 // addAuthApply adds a subcommand to etcdctl's auth command.
@@ -37,9 +34,9 @@ A prefix that looks like a typing error, such as "/a/ /b/" or "/app/*", is rejec
 prefix on purpose, add "literal: true" to the user.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			users, passwords, err := readUsers(path)
+			users, passwordOf, err := readUsers(path)
 			if err != nil {
-				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
+				return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			if len(users) == 0 {
 				output.Warnf(cmd, "%s lists no users, so nothing changes", path)
@@ -51,11 +48,11 @@ prefix on purpose, add "literal: true" to the user.`,
 			defer client.Close()
 			for _, user := range users {
 				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
-				hadPassword, _, _ := grants.HasPassword(ctx, client, user.Name) // fails for a new user
-				err := grants.ApplyGrants(ctx, client, cli.SelectedCluster(cmd), user, passwords[user.Name])
+				hadPassword, _, _ := HasPassword(ctx, client, user.Name) // fails for a new user
+				err := ApplyGrants(ctx, client, cli.SelectedCluster(cmd), user, passwordOf[user.Name])
 				var others []string
 				if err == nil {
-					others, err = grants.OtherRoles(ctx, client, user.Name)
+					others, err = OtherRoles(ctx, client, user.Name)
 				}
 				cancel()
 				if err != nil {
@@ -83,14 +80,14 @@ prefix on purpose, add "literal: true" to the user.`,
 
 // readUsers reads a YAML file that lists users, and also reads each user's password file. The paths
 // of the password files are relative to the YAML file.
-func readUsers(path string) (users []grants.GrantedUser, passwords map[string]string, err error) {
+func readUsers(path string) (users []GrantedUser, passwordOf map[string]string, err error) {
 	if path == "" {
 		return nil, nil, errors.New("no file was specified: use -f FILE")
 	}
 	var file struct {
-		Users []grants.GrantedUser `yaml:"users"`
+		Users []GrantedUser `yaml:"users"`
 	}
-	text, err := yamlfile.ReadYAML(path, &file)
+	text, err := cli.ReadYAML(path, &file)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -101,7 +98,7 @@ func readUsers(path string) (users []grants.GrantedUser, passwords map[string]st
 	if err := yaml.Unmarshal(text, &items); err != nil {
 		return nil, nil, err
 	}
-	passwords = map[string]string{}
+	passwordOf = map[string]string{}
 	for i, user := range file.Users {
 		if slices.Contains(slices.Concat(items.Users[i].Read, items.Users[i].ReadWrite), nil) {
 			user.Read = append(user.Read, "") // which Check rejects
@@ -109,18 +106,18 @@ func readUsers(path string) (users []grants.GrantedUser, passwords map[string]st
 		if err := user.Check(); err != nil {
 			return nil, nil, fmt.Errorf("%s: %w", path, err)
 		}
-		if _, twice := passwords[user.Name]; twice {
+		if _, twice := passwordOf[user.Name]; twice {
 			return nil, nil, fmt.Errorf("%s lists user %s twice", path, user.Name)
 		}
-		passwords[user.Name] = ""
+		passwordOf[user.Name] = ""
 		if source := user.PasswordFile; source != "" {
 			if !filepath.IsAbs(source) {
 				source = filepath.Join(filepath.Dir(path), source)
 			}
-			if passwords[user.Name], err = passwordfile.ReadFile(source); err != nil {
+			if passwordOf[user.Name], err = passwords.ReadFile(source); err != nil {
 				return nil, nil, fmt.Errorf("the password of user %s: %w", user.Name, err)
 			}
 		}
 	}
-	return file.Users, passwords, nil
+	return file.Users, passwordOf, nil
 }

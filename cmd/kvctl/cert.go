@@ -17,13 +17,10 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/cmd/internal/grants"
-	"github.com/kvd-io/kvd/cmd/internal/pki"
-	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/contexts"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/cmd/kvctl/pki"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 func newCertCommand(global *command.GlobalFlags) *cobra.Command {
@@ -43,7 +40,7 @@ func withValidity(cmd *cobra.Command, run func(args []string, validity time.Dura
 	days := cmd.Flags().Int("days", 365, "validity of the certificates")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if limit := int(pki.MaxValidity / day); *days < 1 || *days > limit {
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit))
+			return cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit))
 		}
 		return run(args, time.Duration(*days)*day)
 	}
@@ -66,11 +63,11 @@ defaults to 2379, and the peer port is the next one.`,
 	cmd.Flags().StringSliceVar(&settings.SANs, "san", nil, "more hosts for the certificates: HOST for all client ports, or NAME=HOST for one member")
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		if strings.Contains(filepath.Base(args[0]), "=") || args[0] == "" {
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod"))
+			return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod"))
 		}
 		members, err := pki.ParseMembers(args[1:])
 		if err != nil {
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
+			return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		admin, name, err := newAdminContext(cmd, args[0])
 		if err != nil {
@@ -83,7 +80,7 @@ defaults to 2379, and the peer port is the next one.`,
 		fmt.Fprintf(cmd.OutOrStdout(), "Prepared the cluster in %s. Keep this directory private, and back it up.\n", d.Path)
 		showDeployment(cmd, d, members)
 		admin.Endpoints = d.Endpoints()
-		err = cli.EditContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *contexts.ContextsEditor) error { return e.Set(name, admin) })
+		err = cli.EditContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *cli.ContextsEditor) error { return e.Set(name, admin) })
 		if err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: no context was saved: %v\n", err)
 			fmt.Fprintf(cmd.OutOrStdout(), "Then connect as root with: %s\n", connectionFlags(d, pki.Root))
@@ -95,7 +92,7 @@ defaults to 2379, and the peer port is the next one.`,
 // newAdminContext returns the kvctl context with which root connects to the cluster that is being
 // prepared in dir. The context has no endpoints yet. It fails if a context with the same name
 // already exists for another cluster.
-func newAdminContext(cmd *cobra.Command, dir string) (admin contexts.Context, name string, err error) {
+func newAdminContext(cmd *cobra.Command, dir string) (admin cli.Context, name string, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return admin, "", err
 	}
@@ -143,7 +140,7 @@ func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
 			c := file.Contexts[name]
 			if c.Cert == cert && slices.Equal(slices.Sorted(slices.Values(c.Endpoints)), slices.Sorted(slices.Values(previous))) {
 				c.Endpoints = d.Endpoints()
-				set := func(e *contexts.ContextsEditor) error { return e.Set(name, c) }
+				set := func(e *cli.ContextsEditor) error { return e.Set(name, c) }
 				err = errors.Join(err, cli.EditContexts(cmd, "Updated the endpoints of context "+name+".", set))
 			}
 		}
@@ -168,7 +165,7 @@ kvd.yaml in the directory. kvctl status warns about any that still differ.`,
 			err = errors.New("name exactly one member, such as m4=10.0.0.4")
 		}
 		if err != nil {
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
+			return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		d, err := pki.Open(args[0])
 		if err != nil {
@@ -260,7 +257,7 @@ func newCertRemoveMemberCommand() *cobra.Command {
 }
 
 func newCertAddUserCommand(global *command.GlobalFlags) *cobra.Command {
-	var user grants.GrantedUser
+	var user GrantedUser
 	var jsonClient bool
 	cmd := &cobra.Command{
 		Use:   "add-user <directory> <name>",
@@ -281,7 +278,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 		user.Name = args[1]
 		granting := len(user.Read)+len(user.ReadWrite) > 0
 		if err := user.Check(); granting && err != nil {
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
+			return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 		}
 		d, err := pki.Open(args[0])
 		if err != nil {
@@ -322,7 +319,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 // grantAsRoot creates the user and grants it access to its key prefixes. It connects to the cluster
 // that the certificate directory d describes, with the root user's certificate. It ignores the
 // connection flags and the kvctl context.
-func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.GrantedUser) error {
+func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user GrantedUser) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)
 	client, err := cli.ConnectQuietly(cmd, root)
@@ -338,13 +335,13 @@ func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Director
 			return err
 		}
 	}
-	return grants.AddGrants(ctx, client, suggest.HostCluster, user, password)
+	return AddGrants(ctx, client, textutil.HostCluster, user, password)
 }
 
 // initialPassword returns the password with which a JSON client's user is created. It returns an
 // empty string for an existing user, which keeps its password.
 func initialPassword(ctx context.Context, client *clientv3.Client, d *pki.Directory, name string) (string, error) {
-	has, known, err := grants.HasPassword(ctx, client, name)
+	has, known, err := HasPassword(ctx, client, name)
 	switch {
 	case errors.Is(err, rpctypes.ErrUserNotFound):
 		return d.Password(name)

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 // newCompactionCommand replaces etcdctl's physical compaction, which can take long, with one that

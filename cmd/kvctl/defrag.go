@@ -14,12 +14,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/output"
-	"github.com/kvd-io/kvd/internal/cli/reach"
-	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/internal/activity"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // newDefragCommand reimplements etcdctl's defrag with the same output. It also warns if a member
@@ -34,7 +32,7 @@ compaction, so you can no longer undo to an earlier time. kvd frees disk space w
 		if err != nil {
 			return err
 		}
-		causes := reach.ReachEach(cmd.Context(), *config, reach.ReachTimeout(global))
+		causes := cli.ReachEach(cmd.Context(), *config, cli.ReachTimeout(global))
 		if err := cli.AddCredentials(config, global); err != nil {
 			return err
 		}
@@ -47,14 +45,14 @@ compaction, so you can no longer undo to an earlier time. kvd frees disk space w
 			one.Endpoints = []string{endpoint}
 			client, err := clientv3.New(one)
 			if err != nil {
-				return exitcode.WithExitCode(cobrautl.ExitBadConnection, err)
+				return cli.WithExitCode(cobrautl.ExitBadConnection, err)
 			}
 			causes[i] = defragment(cmd, client, endpoint, global.CommandTimeOut)
 			_ = client.Close() // the defragmentation's result is already known
 		}
 		if err := errors.Join(causes...); err != nil {
 			cmd.SilenceErrors = true // the errors were printed above; main still prints the members' advice
-			return exitcode.WithExitCode(cobrautl.ExitError, err)
+			return cli.WithExitCode(cobrautl.ExitError, err)
 		}
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 func TestDefragReportsServerErrorsWithExitCodeAndExplanation(t *testing.T) {
@@ -38,7 +38,7 @@ func TestDefragReportsServerErrorsWithExitCodeAndExplanation(t *testing.T) {
 
 	err = defrag("--user", "root:wrong")
 	require.ErrorIs(t, err, rpctypes.ErrAuthFailed)
-	require.Equal(t, cobrautl.ExitBadConnection, exitcode.ExitCodeOf(err))
+	require.Equal(t, cobrautl.ExitBadConnection, cli.ExitCodeOf(err))
 
 	_, errs, code := kvctlProcess(t, "", "defrag", "--endpoints", listener.Addr().String())
 	require.Equal(t, cobrautl.ExitError, code)

@@ -4,7 +4,7 @@
 //
 // This package assembles the command tree, adapts etcdctl's commands, and has the commands that
 // belong to no feature, such as "cert". The other commands are in the cli package of each folder
-// in internal/feature, and what they share is in internal/cli.
+// in feature, and what they share is in cmd/kvctl/cli.
 //
 // # etcdctl's commands
 //
@@ -16,4 +16,9 @@
 //
 // kvctl must never change what an etcdctl command prints on success in machine-readable formats,
 // except by adding to it. It must never accept input that it would misinterpret.
+//
+// # MERGED cmd internal grants
+//
+// Package grants gives a user access to key prefixes, through a role with the user's name. It uses
+// only etcd's API. Each function can be repeated, so a second run completes an interrupted one.
 package main

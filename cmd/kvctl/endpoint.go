@@ -18,10 +18,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/output"
-	"github.com/kvd-io/kvd/internal/cli/reach"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
 )
 
 // hashTimeout is the default timeout of "endpoint hashkv", which reads every live value.
@@ -57,7 +55,7 @@ func queryEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string
 			return err
 		}
 		global.Endpoints = nil
-		for i, cause := range reach.ReachEach(cmd.Context(), *config, reach.ReachTimeout(global)) {
+		for i, cause := range cli.ReachEach(cmd.Context(), *config, cli.ReachTimeout(global)) {
 			if cause == nil {
 				global.Endpoints = append(global.Endpoints, config.Endpoints[i])
 				continue
@@ -77,7 +75,7 @@ func queryEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string
 		run(cmd, args)
 		if len(global.Endpoints) < len(config.Endpoints) {
 			cmd.SilenceErrors = true // the errors were printed above
-			return exitcode.WithExitCode(cobrautl.ExitError, errors.New("some endpoints did not respond"))
+			return cli.WithExitCode(cobrautl.ExitError, errors.New("some endpoints did not respond"))
 		}
 		return nil
 	}
@@ -165,7 +163,7 @@ func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 func checkHealth(ctx context.Context, config clientv3.Config, global *command.GlobalFlags) string {
 	anonymous := config
 	anonymous.Username, anonymous.Password, anonymous.Token = "", "", ""
-	if err := reach.ReachEach(ctx, anonymous, reach.ReachTimeout(global))[0]; err != nil {
+	if err := cli.ReachEach(ctx, anonymous, cli.ReachTimeout(global))[0]; err != nil {
 		return err.Error()
 	}
 	client, err := clientv3.New(config)
@@ -222,6 +220,6 @@ func showHealth(cmd *cobra.Command, format string, all []health) error {
 		}
 		return table.Render()
 	default:
-		return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New(format+" not supported as output format"))
+		return cli.WithExitCode(cobrautl.ExitBadFeature, errors.New(format+" not supported as output format"))
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"github.com/kvd-io/kvd/internal/cli/clitest"
+	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
 )
 
 // oddText clears the screen and starts a line of its own if it is printed as it is.

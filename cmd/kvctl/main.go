@@ -3,12 +3,11 @@ package main
 import (
 	"os"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 func main() {
 	err := newRoot().Execute()
 	cli.PrintAdvice(os.Stderr, err)
-	os.Exit(exitcode.ExitCodeOf(err))
+	os.Exit(cli.ExitCodeOf(err))
 }

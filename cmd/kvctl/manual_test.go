@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 var manual = flag.String("manual", "", "write kvctl's man pages and shell completions to this directory")

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/cli/clitest"
+	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

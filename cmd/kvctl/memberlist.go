@@ -17,9 +17,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -44,7 +43,7 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 		defer client.Close()
 		etcdctl := command.NewPrinter(global.OutputFormat, global.IsHex)
 		if etcdctl == nil {
-			return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
+			return cli.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()

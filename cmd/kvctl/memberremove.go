@@ -16,12 +16,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/output"
-	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
-	shardscli "github.com/kvd-io/kvd/internal/feature/shards/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/admincmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/healthcmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/internal/activity"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -47,7 +47,7 @@ replicas until you add a member, free up space or use --cancel.`
 		if *force {
 			remove = forceRemove(client)
 		}
-		copies := healthcli.CopyProgress{Admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
+		copies := healthcmd.CopyProgress{Admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
 		if warning := shortfallWarning(copies.Status(cmd.Context()), id); warning != "" {
 			fmt.Fprintln(cmd.ErrOrStderr(), warning)
 		}
@@ -55,7 +55,7 @@ replicas until you add a member, free up space or use --cancel.`
 		// Only the removal gets the long default, so that an unreachable cluster fails quickly.
 		handoverTimeout := global.CommandTimeOut
 		if !*force { // the quorum that a forced removal waits for may never return
-			cli.SetDefaultTimeout(cmd, global, shardscli.MoveTimeout)
+			cli.SetDefaultTimeout(cmd, global, admincmd.MoveTimeout)
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()

@@ -16,10 +16,10 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server"
-	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -33,7 +33,7 @@ type restartableCluster struct {
 func startRestartableCluster(t *testing.T) *restartableCluster {
 	c := &restartableCluster{t: t}
 	for i := range c.members {
-		c.dirs[i], c.peers[i], c.clients[i] = t.TempDir(), "http://"+loopback.LoopbackAddress(t), "http://"+loopback.LoopbackAddress(t)
+		c.dirs[i], c.peers[i], c.clients[i] = t.TempDir(), "http://"+testutil.LoopbackAddress(t), "http://"+testutil.LoopbackAddress(t)
 	}
 	t.Cleanup(func() { c.each([]int{0, 1, 2}, c.stop) })
 	c.each([]int{0, 1, 2}, c.start)

@@ -15,11 +15,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/parse"
-	"github.com/kvd-io/kvd/internal/cli/reach"
-	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/healthcmd"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -47,7 +44,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 					return err
 				}
 				if urls == "" {
-					return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("member peer urls not provided"))
+					return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("member peer urls not provided"))
 				}
 				response, err := client.MemberUpdate(ctx, id, strings.Split(urls, ","))
 				if err == nil {
@@ -57,7 +54,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 			})
 		}
 	}
-	member.AddCommand(healthcli.NewSafeToStopCommand(global))
+	member.AddCommand(healthcmd.NewSafeToStopCommand(global))
 	return member
 }
 
@@ -79,7 +76,7 @@ func moveLeader(ctx context.Context, cmd *cobra.Command, client *clientv3.Client
 	if err != nil {
 		return err
 	}
-	for i, cause := range reach.ReachEach(ctx, *config, global.DialTimeout) {
+	for i, cause := range cli.ReachEach(ctx, *config, global.DialTimeout) {
 		if cause != nil {
 			continue
 		}
@@ -94,13 +91,13 @@ func moveLeader(ctx context.Context, cmd *cobra.Command, client *clientv3.Client
 		}
 		return err
 	}
-	return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("no leader endpoint given at %v", config.Endpoints))
+	return cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("no leader endpoint given at %v", config.Endpoints))
 }
 
 // acceptMemberName makes a command that takes a member ID accept a member name too.
 func acceptMemberName(cmd *cobra.Command, global *command.GlobalFlags, act func(context.Context, *clientv3.Client, uint64) error) {
 	cmd.Use = strings.NewReplacer("<memberID>", "<member>", "<transferee-member-id>", "<member>").Replace(cmd.Use)
-	cmd.Long = strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)) + "\n" + parse.MemberHelp
+	cmd.Long = strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)) + "\n" + cli.MemberHelp
 	cmd.Run = nil
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		client, err := cli.Connect(cmd, global)
@@ -110,15 +107,15 @@ func acceptMemberName(cmd *cobra.Command, global *command.GlobalFlags, act func(
 		defer client.Close()
 		if len(args) != 1 {
 			cmd.SilenceUsage = false
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%s requires exactly one member name or ID", cmd.Name()))
+			return cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%s requires exactly one member name or ID", cmd.Name()))
 		}
 		if command.NewPrinter(global.OutputFormat, global.IsHex) == nil {
-			return exitcode.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
+			return cli.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
 		}
 		cmd.SilenceUsage = true // later errors are not usage errors
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
-		id, err := parse.FindAnyMemberID(ctx, client, args[0])
+		id, err := cli.FindAnyMemberID(ctx, client, args[0])
 		if err != nil {
 			return err
 		}
@@ -136,7 +133,7 @@ func tolerateMissing(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := run(cmd, args)
-		if *ifExists && (errors.Is(err, parse.ErrNoMember) || errors.Is(err, rpctypes.ErrMemberNotFound)) {
+		if *ifExists && (errors.Is(err, cli.ErrNoMember) || errors.Is(err, rpctypes.ErrMemberNotFound)) {
 			_, err = fmt.Fprintln(cmd.ErrOrStderr(), "Nothing to do:", err)
 		}
 		return err

@@ -9,9 +9,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/reach"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 // newMirrorCommand wraps etcdctl's make-mirror to check first that both clusters are reachable.
@@ -26,9 +24,9 @@ func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 		if len(args) == 1 {
 			config, err := destinationConfig(cmd, args[0])
 			if err != nil {
-				return exitcode.WithExitCode(cobrautl.ExitBadArgs, err)
+				return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
-			if err := reach.ReachAny(cmd.Context(), *config, reach.ReachTimeout(global)); err != nil {
+			if err := cli.ReachAny(cmd.Context(), *config, cli.ReachTimeout(global)); err != nil {
 				return fmt.Errorf("destination cluster: %w", err)
 			}
 		}

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 func reads(phase string) cli.Operation { return cli.Operation{Phase: phase, Outcome: cli.Unchanged} }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/cli/clitest"
+	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
 )
 
 // asKvctl is the environment variable that makes the test binary run as kvctl.

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 // newPutCommand wraps etcdctl's put to reject extra arguments, which etcdctl silently drops.
@@ -18,7 +18,7 @@ func newPutCommand() *cobra.Command {
 			return nil
 		}
 		cmd.SilenceUsage = true
-		return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("put takes a key and a value: quote the value if it contains spaces"))
+		return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("put takes a key and a value: quote the value if it contains spaces"))
 	}
 	return put
 }

@@ -16,8 +16,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/clitest"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
 )
 
 func TestConnectionErrorsNameTheirCause(t *testing.T) {

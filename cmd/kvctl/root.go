@@ -8,19 +8,13 @@ import (
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	adoptcli "github.com/kvd-io/kvd/internal/feature/adopt/cli"
-	backupcli "github.com/kvd-io/kvd/internal/feature/backup/cli"
-	diagnosticscli "github.com/kvd-io/kvd/internal/feature/diagnostics/cli"
-	eventscli "github.com/kvd-io/kvd/internal/feature/events/cli"
-	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
-	historycli "github.com/kvd-io/kvd/internal/feature/history/cli"
-	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
-	ratelimitscli "github.com/kvd-io/kvd/internal/feature/ratelimits/cli"
-	recoverycli "github.com/kvd-io/kvd/internal/feature/recovery/cli"
-	shardscli "github.com/kvd-io/kvd/internal/feature/shards/cli"
-	tenantcli "github.com/kvd-io/kvd/internal/feature/tenant/cli"
-	webconsolecli "github.com/kvd-io/kvd/internal/feature/webconsole/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/admincmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/backupcmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/healthcmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/historycmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/migratecmd"
+	"github.com/kvd-io/kvd/cmd/kvctl/tenantcmd"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -30,7 +24,7 @@ func newRoot() *cobra.Command {
 	cobra.EnablePrefixMatching = true
 	root, global := cli.NewRoot()
 	root.AddCommand(
-		historycli.NewGetCommand(global),
+		historycmd.NewGetCommand(global),
 		newPutCommand(),
 		command.NewDelCommand(),
 		newTxnCommand(global),
@@ -43,7 +37,7 @@ func newRoot() *cobra.Command {
 		newVersionCommand(),
 		command.NewLeaseCommand(),
 		newMemberCommand(global),
-		backupcli.NewSnapshotCommand(global),
+		backupcmd.NewSnapshotCommand(global),
 		newMirrorCommand(global),
 		command.NewLockCommand(),
 		command.NewElectCommand(),
@@ -59,25 +53,25 @@ func newRoot() *cobra.Command {
 	describeGroups(root)
 	cli.Guard(root, global)
 	root.AddCommand(
-		adoptcli.NewAdoptCommand(),
-		backupcli.NewCommand(global),
-		healthcli.NewStatusCommand(global),
-		healthcli.NewTopCommand(global),
-		historycli.NewHistoryCommand(global),
-		historycli.NewUndoCommand(global),
-		migratecli.NewCommand(global),
-		ratelimitscli.NewLimitCommand(global),
-		recoverycli.NewRecoverCommand(global),
-		shardscli.NewClusterCommand(global),
-		shardscli.NewShardCommand(global),
-		tenantcli.NewCommand(global),
-		webconsolecli.NewConsoleCommand(global),
+		migratecmd.NewAdoptCommand(),
+		backupcmd.NewCommand(global),
+		healthcmd.NewStatusCommand(global),
+		healthcmd.NewTopCommand(global),
+		historycmd.NewHistoryCommand(global),
+		historycmd.NewUndoCommand(global),
+		migratecmd.NewCommand(global),
+		admincmd.NewLimitCommand(global),
+		admincmd.NewRecoverCommand(global),
+		admincmd.NewClusterCommand(global),
+		admincmd.NewShardCommand(global),
+		tenantcmd.NewCommand(global),
+		healthcmd.NewConsoleCommand(global),
 		newCertCommand(global),
 		cli.NewContextCommand(),
-		eventscli.NewEventsCommand(global),
+		healthcmd.NewEventsCommand(global),
 	)
-	root.AddCommand(diagnosticscli.NewDiagnosticCommands(global)...)
-	diagnosticscli.AddLeaseStatus(root, global)
+	root.AddCommand(healthcmd.NewDiagnosticCommands(global)...)
+	healthcmd.AddLeaseStatus(root, global)
 	addAuthApply(root, global)
 	escapeNameLists(root, global)
 	trackOperations(root)

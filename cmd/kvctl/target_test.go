@@ -23,11 +23,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
 	"github.com/kvd-io/kvd/console"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/clitest"
-	"github.com/kvd-io/kvd/internal/net/streamrelay"
+	"github.com/kvd-io/kvd/internal/netutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -173,14 +173,14 @@ func forwardToTenant(stream kvdpb.TenantAdmin_ConnectServer, address string) err
 	}
 	conn, err := net.Dial("tcp", address)
 	if err == nil {
-		streamrelay.RelayStream(conn, func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }, stream.Recv)
+		netutil.RelayStream(conn, func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }, stream.Recv)
 	}
 	return err
 }
 
 // hostBackupArgs returns the arguments that read a backup with the tenants "a" and "gone".
 func hostBackupArgs(t *testing.T) string {
-	const source = "../../internal/feature/backup/client/testdata"
+	const source = "../../feature/archive/client/testdata"
 	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(dir, os.DirFS(source)))
 	return fmt.Sprintf("file://%s/level-5 --identity %[1]s/level-5-test.key", dir)

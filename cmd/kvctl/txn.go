@@ -11,8 +11,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 )
 
 // newTxnCommand wraps etcdctl's txn so that a txnReader validates and normalizes its input.
@@ -26,7 +25,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 	txn.RunE = func(cmd *cobra.Command, args []string) error {
 		cmd.SilenceUsage = true
 		if len(args) > 0 {
-			return exitcode.WithExitCode(cobrautl.ExitBadArgs, errors.New("txn takes no arguments: it reads the transaction from standard input"))
+			return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("txn takes no arguments: it reads the transaction from standard input"))
 		}
 		interactive, err := cmd.Flags().GetBool("interactive")
 		if err != nil {
@@ -47,10 +46,10 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 		}
 		var lines strings.Builder
 		if err := input.copyTo(&lines); err != nil {
-			return exitcode.WithExitCode(cobrautl.ExitInvalidInput, err)
+			return cli.WithExitCode(cobrautl.ExitInvalidInput, err)
 		}
 		if err := input.rest(); err != nil {
-			return exitcode.WithExitCode(cobrautl.ExitInvalidInput, err)
+			return cli.WithExitCode(cobrautl.ExitInvalidInput, err)
 		}
 		if err := cli.PrepareTarget(cmd, global); err != nil {
 			return err

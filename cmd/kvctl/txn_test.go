@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/cli/clitest"
+	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
 )
 
 // canonical returns the input as txnReader normalizes it for etcdctl.

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/internal/base/textfile"
-	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // txnParts is the number of sections in a transaction: compares, success requests and failure
@@ -76,7 +76,7 @@ func (t *txnReader) decode() error {
 		return err
 	}
 	if len(first) == 1 && first[0] >= utf8.RuneSelf {
-		t.source = bufio.NewReaderSize(textfile.UTF8Reader(t.source), 1<<16)
+		t.source = bufio.NewReaderSize(textutil.UTF8Reader(t.source), 1<<16)
 	}
 	return nil
 }

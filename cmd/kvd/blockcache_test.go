@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
 )
 
 func TestDefaultBlockCacheGrowsWithTheNumberOfCores(t *testing.T) {

@@ -7,14 +7,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/net/certfile"
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/internal/certfile"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 func TestConfigCheckWarnsIfPeerPortTrustsTheClientCA(t *testing.T) {
 	t.Chdir(t.TempDir())
-	ca := testcert.NewCA(t, "ca", "localhost")
-	for name, content := range map[string][]byte{"ca.crt": ca.PEM, "ca.key": ca.KeyPEM, "other.crt": testcert.NewCA(t, "other").PEM} {
+	ca := testutil.NewCA(t, "ca", "localhost")
+	for name, content := range map[string][]byte{"ca.crt": ca.PEM, "ca.key": ca.KeyPEM, "other.crt": testutil.NewCA(t, "other").PEM} {
 		require.NoError(t, os.WriteFile(name, content, 0o600))
 	}
 	warnings := func(more ...string) []checkFinding {
@@ -44,7 +44,7 @@ func TestCheckRejectsAnUnusableAuthBootstrap(t *testing.T) {
 
 func TestCheckWarnsIfTheCertificateLacksTheTenantDomain(t *testing.T) {
 	t.Chdir(t.TempDir())
-	server := testcert.NewCA(t, "m1", "localhost", "*.kvd.example")
+	server := testutil.NewCA(t, "m1", "localhost", "*.kvd.example")
 	require.NoError(t, os.WriteFile("m1.crt", server.PEM, 0o600))
 	require.NoError(t, os.WriteFile("m1.key", server.KeyPEM, 0o600))
 	for domain, warns := range map[string]bool{"kvd.example": false, "other.example": true} {

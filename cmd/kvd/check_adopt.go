@@ -10,10 +10,10 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir"
-	"github.com/kvd-io/kvd/internal/feature/adopt/files"
-	adoptnode "github.com/kvd-io/kvd/internal/feature/adopt/node"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/feature/adopt"
+	"github.com/kvd-io/kvd/feature/adopt/etcddir"
+	"github.com/kvd-io/kvd/feature/adopt/files"
 )
 
 const adoptFlag = "adopt-etcd"
@@ -55,7 +55,7 @@ func (r *checkReport) etcdMember(cfg *config.Config) {
 	for _, obstacle := range info.Obstacles {
 		r.wrong(adoptFlag, errors.New(obstacle))
 	}
-	r.wrong(adoptFlag, adoptnode.Check(cfg, info))
+	r.wrong(adoptFlag, adopt.Check(cfg, info))
 	for _, warning := range info.Warnings {
 		r.warn(adoptFlag, "%s", warning)
 	}

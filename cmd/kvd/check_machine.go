@@ -20,11 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/base/passwordfile"
-	"github.com/kvd-io/kvd/internal/net/certfile"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/internal/certfile"
+	"github.com/kvd-io/kvd/internal/passwords"
 	"github.com/kvd-io/kvd/server"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 const (
@@ -274,7 +274,7 @@ func (r *checkReport) access(cfg *config.Config) {
 		r.means("auth", "authentication is enabled before the member serves clients")
 	}
 	if cfg.RootPasswordFile != "" {
-		_, err := passwordfile.ReadFile(cfg.RootPasswordFile)
+		_, err := passwords.ReadFile(cfg.RootPasswordFile)
 		r.wrong("auth-bootstrap-password-file", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/datadir"
 )
 
 // checked runs kvd with the given arguments, and verifies that it creates no files in the working

@@ -16,8 +16,8 @@ import (
 
 	"al.essio.dev/pkg/shellescape"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
-	"github.com/kvd-io/kvd/internal/net/freeport"
+	"github.com/kvd-io/kvd/internal/diskutil"
+	"github.com/kvd-io/kvd/internal/netutil"
 )
 
 // demoFile is the file in the demo's directory that stores its demoLayout.
@@ -96,7 +96,7 @@ func openDemoLayout(dir string) (*demoLayout, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l, durable.WriteAtomically(path, append(content, '\n'))
+	return l, diskutil.WriteAtomically(path, append(content, '\n'))
 }
 
 // loadDemoLayout parses the layout of an earlier demo, and checks that its ports are free.
@@ -129,7 +129,7 @@ func loadDemoLayout(dir, path string, content []byte) (*demoLayout, error) {
 // newDemoLayout chooses the ports for a new demo. It prefers the ports that etcd and its examples
 // use, so that the first member listens on the clients' default endpoint if that is free.
 func newDemoLayout(dir string) (*demoLayout, error) {
-	ports, err := freeport.FindFreePorts(2379, 2380, 12379, 12380, 22379, 22380)
+	ports, err := netutil.FindFreePorts(2379, 2380, 12379, 12380, 22379, 22380)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func newDemoLayout(dir string) (*demoLayout, error) {
 // second demo. The search therefore starts at a random port, which makes a collision unlikely.
 func freePortRange(n int, taken []int) (int, error) {
 	for range 100 {
-		row, err := freeport.FindFreePorts(0)
+		row, err := netutil.FindFreePorts(0)
 		if err != nil {
 			return 0, err
 		}
@@ -159,7 +159,7 @@ func freePortRange(n int, taken []int) (int, error) {
 			row = append(row, row[0]+len(row))
 		}
 		wishes := slices.Concat(row, taken)
-		found, err := freeport.FindFreePorts(wishes...)
+		found, err := netutil.FindFreePorts(wishes...)
 		if err != nil {
 			return 0, err
 		}

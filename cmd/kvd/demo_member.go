@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // demoMember is a member of the demo, running or not.

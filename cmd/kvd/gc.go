@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
 )
 
 const (
@@ -64,8 +64,8 @@ func (t *gcTuner) arm() {
 func (t *gcTuner) adjust() {
 	metrics.Read(t.sample)
 	live, store := t.sample[0].Value.Uint64(), uint64(0)
-	if pebblemem.InHeap {
-		store = pebblemem.BufferBytes()
+	if pebbleutil.InHeap {
+		store = pebbleutil.BufferBytes()
 	}
 	percent := percentWithStore(live, store, t.growth)
 	if d := percent - t.percent; d*d*100 < t.percent*t.percent {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 func TestGCPercentDependsOnLiveHeap(t *testing.T) {
@@ -72,13 +72,13 @@ func BenchmarkGOGC(b *testing.B) {
 				store := make([]byte, heap.storeMiB<<20)
 				runtime.GC()
 				defer debug.SetGCPercent(debug.SetGCPercent(percent))
-				began := process.CPUTime()
+				began := pressure.CPUTime()
 				for b.Loop() {
 					for range 1 << 10 {
 						garbage = make([]byte, 1<<10)
 					}
 				}
-				b.ReportMetric(float64((process.CPUTime()-began).Microseconds())/float64(b.N), "cpu-us/op")
+				b.ReportMetric(float64((pressure.CPUTime()-began).Microseconds())/float64(b.N), "cpu-us/op")
 				goal := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
 				metrics.Read(goal)
 				b.ReportMetric(float64(goal[0].Value.Uint64()>>20), "heap-goal-MiB")

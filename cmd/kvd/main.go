@@ -18,9 +18,9 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir/applier"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/feature/adopt/applier"
 	"github.com/kvd-io/kvd/server"
-	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/version"
 )
 

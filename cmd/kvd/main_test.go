@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
 )
 
 // fakeMember is a member whose failure and shutdown the test controls.

@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 func TestGoMemoryLimitLeavesRoomForOffHeapMemory(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/proxy"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/feature/migrate/proxy"
 )
 
 const proxyUsage = `Usage:

@@ -9,11 +9,11 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
+	"github.com/kvd-io/kvd/internal/pressure"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // minMemoryLimit is the lowest Go memory limit that kvd sets, because the garbage collector would
@@ -34,7 +34,7 @@ func prepareProcess(ctx context.Context, environ []string, cfg *config.Config) e
 		fitStore(total, cfg)
 		growBlockCache(total, runtime.GOMAXPROCS(0), cfg)
 		heap := heapLimiter{log: cfg.Logger, fixed: lookup(environ, "GOMEMLIMIT") != "", atStart: total}
-		if !pebblemem.InHeap {
+		if !pebbleutil.InHeap {
 			heap.outside = cfg.BlockCacheBytes + cfg.MemtableBytes
 		}
 		heap.fit(total)

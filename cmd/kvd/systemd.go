@@ -9,7 +9,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 const (
@@ -33,7 +33,7 @@ func announceReady(logger *zap.Logger, running member) (stop func()) {
 	go func() {
 		defer close(done)
 		ready := "READY=1"
-		for delay := backoff.NewBackoff(readyPollFirst, readyPollMax); ; {
+		for delay := timeutil.NewBackoff(readyPollFirst, readyPollMax); ; {
 			missing := running.CaughtUp()
 			if missing == nil {
 				notifySystemd(logger, ready)

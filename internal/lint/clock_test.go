@@ -8,17 +8,17 @@ import (
 
 // wallClockFiles may call UnixNano, because they report or store the time of day.
 var wallClockFiles = []string{
-	"api/heat/journal.go",
-	"api/heat/recorder.go",
-	"internal/feature/migrate/client/proxy/clients.go",
-	"internal/feature/migrate/client/proxy/proxy.go",
-	"internal/feature/migrate/client/proxy/turn.go",
+	"feature/diagnostics/usage/heat_journal.go",
+	"feature/diagnostics/usage/heat_recorder.go",
+	"feature/migrate/proxy/clients.go",
+	"feature/migrate/proxy/proxy.go",
+	"feature/migrate/proxy/turn.go",
 	"mvcc/stats.go",
 }
 
 func TestDeadlinesUseTheMonotonicClock(t *testing.T) {
 	for _, file := range ownFiles(t) {
-		if file.test() || file.within("tests", "internal/base/monotime") {
+		if file.test() || file.within("tests", "internal/timeutil") {
 			continue
 		}
 		allowed, found := slices.Contains(wallClockFiles, file.path), false
@@ -26,7 +26,7 @@ func TestDeadlinesUseTheMonotonicClock(t *testing.T) {
 			if selector, ok := node.(*ast.SelectorExpr); ok && selector.Sel.Name == "UnixNano" {
 				found = true
 				if !allowed {
-					t.Errorf("%s: UnixNano jumps with the wall clock; use internal/base/monotime for deadlines and ages", file.positions.Position(node.Pos()))
+					t.Errorf("%s: UnixNano jumps with the wall clock; use internal/timeutil for deadlines and ages", file.positions.Position(node.Pos()))
 				}
 			}
 		}

@@ -11,7 +11,7 @@ import (
 // a linkname directive. The compiler does not check their types, so an upgrade can break them
 // silently. This list may only shrink.
 var linkedSymbols = map[string][]string{
-	"internal/disk/pebblemem": {
+	"internal/pebbleutil": {
 		"github.com/cockroachdb/pebble/v2.(*DB).freeMemTable",
 		"github.com/cockroachdb/pebble/v2/internal/manual.GetMetrics",
 	},

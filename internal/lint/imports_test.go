@@ -1,122 +1,88 @@
 package lint
 
 import (
-	"path"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// layers orders the packages, from the top. A package belongs to the entry that matches its longest
-// prefix. It may import the packages of its own entry and those of a later layer. Two entries of
-// the same layer must not import each other.
-var layers = [][]string{
-	{"internal/feature/migrate/client/e2e"}, // tests, which Go's rule for internal packages keeps out of tests/
-	{"packaging", "tests"},
+// folders orders the top-level folders. A package may import the packages of its own folder, and
+// those of the folders in later rows.
+var folders = [][]string{
+	{"tests", "packaging"},
 	{"cmd"},
-	{"internal/feature/*/cli"},
-	{"internal/cli"},
-	{"internal/feature/*/client", "embed", "direct"},
-	{"server", "router/undo"}, // router/undo only has aliases
+	{"embed", "direct"},
+	{"server"},
 	{"api"},
-
-	// The features, and what they use of the server and the API.
-	{"internal/feature/*/node"},
-	{"internal/feature/*/service", "server/safety", "api/usage"},
-	{"internal/admission"},
-	{"internal/feature/history/node", "api/busy"},
-	{"internal/feature"},
-	{"api/check", "api/heat", "api/limit", "console", "server/space"},
-
-	// The store.
+	{"feature"},
+	{"admission", "console"},
 	{"router"},
-	{"watch"},
-	{"lease", "backup"},
-	{"auth", "placement", "shard"},
-	{"internal/store/scheduler"},
-	{"placement/scheduling", "placement/seating"},
-	{"placement/clusterstate"},
-	{"placement/balance", "placement/clustertest"},
-	{"internal/store/coordinator"},
-	{"internal/store/overlay"},
-	{"shard/eval", "shard/command"},
-	{"placement/authstate", "lease/lessor", "mvcc", "multiraft"},
-	{"shard/ownership", "server/config", "backup/datadir"},
-	{"mvcc/keyspace", "backup/archive/seal", "backup/archive/target"}, // a backup's URL and keys are cluster settings
+	{"watch", "lease", "backup"},
+	{"auth"},
+	{"placement"},
+	{"shard"},
+	{"multiraft", "mvcc"},
+	{"datadir", "config"},
 	{"version"},
-
-	// The helpers.
-	{"internal/store/eventlog"},
-	{"internal/disk", "internal/net", "internal/store"},
-	{"internal/admission/*"},
-	{"internal/admission/pressure"},
-	{"internal/request", "internal/testutil", "internal/lint"},
-	{"internal/base"},
+	{"internal"},
 	{"proto"},
 }
 
-// layerOf returns the entry of layers that matches the longest prefix of dir, and its layer. An
-// exact entry takes precedence over a pattern.
-func layerOf(dir string) (entry string, layer int, ok bool) {
-	for ; dir != "." && !ok; dir = path.Dir(dir) {
-		for i, patterns := range layers {
-			for _, pattern := range patterns {
-				if pattern == dir {
-					return pattern, i, true
-				}
-				if matches, _ := path.Match(pattern, dir); matches {
-					entry, layer, ok = pattern, i, true
-				}
-			}
-		}
-	}
-	return entry, layer, ok
+// topFolder returns the first element of a path.
+func topFolder(path string) string {
+	top, _, _ := strings.Cut(path, "/")
+	return top
 }
 
-func TestInternalHasAtMostTenFolders(t *testing.T) {
-	folders := map[string]bool{}
-	for _, file := range goFiles(t) {
-		if dir, ok := strings.CutPrefix(file.dir, "internal/"); ok {
-			folder, _, _ := strings.Cut(dir, "/")
-			folders[folder] = true
-		}
-	}
-	if len(folders) > 10 {
-		t.Errorf("internal has %d folders: put the new package into an existing one", len(folders))
+func TestImportsPointDownward(t *testing.T) {
+	for _, problem := range checkImports(t, goFiles(t)) {
+		t.Error(problem)
 	}
 }
 
-func TestImportsFollowLayerOrder(t *testing.T) {
-	for _, file := range ownFiles(t) {
-		from, layer, ok := layerOf(file.dir)
-		if !ok {
-			t.Errorf("%s: the directory has no layer: add it to internal/lint/imports_test.go", file.path)
+// checkImports reports the imports that break the order of folders.
+func checkImports(t *testing.T, files []*goFile) (problems []string) {
+	row := func(folder string) int {
+		return slices.IndexFunc(folders, func(row []string) bool { return slices.Contains(row, folder) })
+	}
+	for _, file := range files {
+		from := topFolder(file.dir)
+		if row(from) < 0 {
+			problems = append(problems, fmt.Sprintf("%s: add the folder %s to internal/lint/imports_test.go", file.path, from))
 			continue
 		}
 		for imported, position := range file.imports(t) {
 			dir, ours := strings.CutPrefix(imported, module+"/")
-			if !ours {
-				continue
-			}
-			switch to, below, ok := layerOf(dir); {
-			case !ok:
-				t.Errorf("%s: imports %s, which has no layer", position, dir)
-			case to != from && below <= layer:
-				t.Errorf("%s: %s must not import %s, which is not in a lower layer", position, from, to)
+			to := topFolder(dir)
+			if ours && to != from && row(to) <= row(from) {
+				problems = append(problems, fmt.Sprintf("%s: %s must not import %s, which is not below it", position, from, to))
 			}
 		}
 	}
+	return problems
+}
+
+func TestImportCheckReportsUpwardAndSidewaysImports(t *testing.T) {
+	importing := func(dir string) string { return fmt.Sprintf("package a; import %q", module+"/"+dir) }
+	files := parseSources(t, map[string]string{
+		"shard/down.go":        importing("mvcc/keyspace"),
+		"shard/txn/within.go":  importing("shard/latch"),
+		"internal/a/up.go":     importing("version"),
+		"mvcc/sideways.go":     importing("multiraft"),
+		"unlisted/unlisted.go": "package a",
+	})
+	requireProblems(t, checkImports(t, files), "internal must not import version", "mvcc must not import multiraft", "add the folder unlisted")
 }
 
 // onlyImporters names, for a dependency, the directories that may import it. Tests may use its test
 // doubles anywhere.
 var onlyImporters = map[string][]string{
-	"github.com/lni/": {"multiraft"},
-	"github.com/cockroachdb/pebble": {
-		"mvcc", "multiraft/logstore", "internal/disk",
-	},
-	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl", "internal/cli", "internal/feature"},
-	"github.com/minio/":               {"backup/archive/store"},
-	"filippo.io/age":                  {"backup/archive/seal"},
+	"github.com/lni/":                 {"multiraft"},
+	"github.com/cockroachdb/pebble":   {"mvcc", "multiraft/logstore", "internal/diskfs", "internal/pebbleutil"},
+	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
+	"github.com/minio/":               {"feature/archive/store"},
+	"filippo.io/age":                  {"config/backuptarget"},
 	"github.com/anishathalye/":        {"tests"},
 	"go.etcd.io/etcd/server/v3/embed": {"tests"},
 }

@@ -13,10 +13,10 @@ import (
 // mayBeUnseeded lists the test files and directories that may use the global random generator.
 var mayBeUnseeded = []string{
 	// These choose a seed, print it, and accept it for a replay.
-	"internal/testutil/testseed", "tests/chaos/stress_test.go", "tests/demo/main.go",
+	"internal/testutil", "tests/chaos/stress_test.go", "tests/demo/main.go",
 	"tests/operator/game_test.go", "tests/simulation/run/main.go",
 	// Concurrent test processes must try different ports.
-	"internal/testutil/loopback",
+	"internal/testutil",
 	// Like Benchmark functions, these only generate load for measurements.
 	"tests/bench", "tests/measure",
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/lni/goutils/netutil/facebookgo/clock"
 	circuit "github.com/lni/goutils/netutil/rubyist/circuitbreaker"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // breakers gives access to Dragonboat's circuit breakers, of which it has one per peer.
@@ -50,4 +50,4 @@ func (e *Engine) MakeBreakerMonotonic(address string) {
 
 type monotonicClock struct{ clock.Clock }
 
-func (monotonicClock) Now() time.Time { return time.Unix(0, monotime.MonoNow()) }
+func (monotonicClock) Now() time.Time { return time.Unix(0, timeutil.MonoNow()) }

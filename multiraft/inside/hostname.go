@@ -11,7 +11,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 )
 
 // Dragonboat includes the host name in every path and records it in a flag file. It therefore
@@ -65,7 +65,7 @@ func Nameless(dir string, stepWorkers uint64) error {
 		if err := os.Symlink(DataElement, filepath.Join(dir, host)); err != nil {
 			return fmt.Errorf("giving the data the name of the host: %w", err)
 		}
-		if err := durable.SyncDir(dir); err != nil {
+		if err := diskutil.SyncDir(dir); err != nil {
 			return fmt.Errorf("giving the data the name of the host: %w", err)
 		}
 	}
@@ -97,7 +97,7 @@ func AdaptFlag(path, host string, stepWorkers uint64) error {
 	if err != nil {
 		return fmt.Errorf("encoding the flag file: %w", err)
 	}
-	return durable.WriteAtomically(path, append(flagSum(data), data...))
+	return diskutil.WriteAtomically(path, append(flagSum(data), data...))
 }
 
 // flagSum is the checksum of Dragonboat's flag files: the second half of an MD5.

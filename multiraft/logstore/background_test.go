@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/multiraft/lineage"
 )
 
 // slowLeader is the store of a leader in term 2 whose first three entries are synced and applied.

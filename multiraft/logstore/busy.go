@@ -3,7 +3,7 @@ package logstore
 import (
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // busyNotifier tells a listener whether writes are stalled. It calls the listener from a separate
@@ -30,7 +30,7 @@ func (n *busyNotifier) set(busy bool) {
 	n.mu.Lock()
 	n.mu.busy = busy
 	n.mu.Unlock()
-	notify.Wake(n.wake)
+	syncutil.Wake(n.wake)
 }
 
 func (n *busyNotifier) run() {

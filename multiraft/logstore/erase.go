@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/wal"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/pebbleerase"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // erasePoll is how long Erase gives Pebble to delete obsolete files before it checks again.
@@ -25,7 +25,7 @@ func (s *Store) Erase(ctx context.Context) error {
 	// Estimate the disk space needed. The live commands move from the command files into Pebble's
 	// tables, and then all tables are rewritten.
 	needed := s.db.Metrics().Total().TablesSize + 2*s.spool.liveBytes()
-	if err := pebbleerase.CheckSpace(s.opts.FS, s.opts.Dir, needed); err != nil {
+	if err := pebbleutil.CheckSpace(s.opts.FS, s.opts.Dir, needed); err != nil {
 		return err
 	}
 	if err := s.eraseCommandFiles(ctx); err != nil {
@@ -34,7 +34,7 @@ func (s *Store) Erase(ctx context.Context) error {
 	if err := s.eraseWriteAheadLogs(ctx); err != nil {
 		return fmt.Errorf("replace write-ahead logs: %w", err)
 	}
-	err := pebbleerase.EraseDeletedRows(s.db, pebble.DefaultComparer, func() error {
+	err := pebbleutil.EraseDeletedRows(s.db, pebble.DefaultComparer, func() error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

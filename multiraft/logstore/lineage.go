@@ -9,10 +9,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvd-io/kvd/internal/base/atomicmax"
-	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/multiraft/lineage"
 )
 
 // This file stores the member's lineage table, which detects Raft logs that were rolled back (see
@@ -129,7 +128,7 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 	if err != nil {
 		return err
 	}
-	atomicmax.RaiseAtomic(&w.saved, version)
+	syncutil.RaiseAtomic(&w.saved, version)
 	position := uint64(b.SeqNum())
 	if position == 0 {
 		// The batch has no sequence number, because Pebble clears it for a batch that is larger
@@ -150,7 +149,7 @@ func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 		return
 	}
 	for _, write := range writes {
-		atomicmax.RaiseAtomic(&w.saved, write.lineage)
+		syncutil.RaiseAtomic(&w.saved, write.lineage)
 	}
 	w.table.Synced(position)
 }
@@ -164,7 +163,7 @@ func (w *lineageWriter) flush(b *pebble.Batch) error {
 	if err != nil {
 		return fmt.Errorf("logstore: writing: %w", err)
 	}
-	atomicmax.RaiseAtomic(&w.saved, version)
+	syncutil.RaiseAtomic(&w.saved, version)
 	return nil
 }
 
@@ -202,8 +201,8 @@ func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error
 // busy store, the next write of entries carries the table, so no extra write is needed.
 func (w *lineageWriter) entryCommitted() {
 	if w != nil {
-		atomicmax.RaiseAtomic(&w.needed, w.table.Version())
-		notify.Wake(w.wake)
+		syncutil.RaiseAtomic(&w.needed, w.table.Version())
+		syncutil.Wake(w.wake)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/multiraft/lineage"
 )
 
 func newLineage(member uint64) *lineage.Table {

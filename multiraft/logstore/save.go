@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/multiraft/internal/removal"
+	"github.com/kvd-io/kvd/multiraft/removal"
 )
 
 // SaveRaftState implements raftio.ILogDB.

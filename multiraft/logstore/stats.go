@@ -6,14 +6,14 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // Stats holds the store's statistics since it was opened.
 type Stats struct {
 	// Fsyncs has the durations of the write-ahead log's syncs. Writes has the durations of complete
 	// writes, including the wait for the sync.
-	Fsyncs, Writes histogram.HistogramSnapshot
+	Fsyncs, Writes timeutil.HistogramSnapshot
 	// WrittenBytes is the number of bytes written to the write-ahead log and to the files of large
 	// commands.
 	WrittenBytes uint64
@@ -44,8 +44,8 @@ func (s *Store) Stats() Stats {
 
 // convertHistogram converts Pebble's fine-grained histogram, which is in nanoseconds, to this
 // package's buckets. A Pebble bucket that straddles a bound is counted above that bound.
-func convertHistogram(h *dto.Histogram) histogram.HistogramSnapshot {
-	out := histogram.HistogramSnapshot{Count: h.GetSampleCount(), Sum: time.Duration(h.GetSampleSum())}
+func convertHistogram(h *dto.Histogram) timeutil.HistogramSnapshot {
+	out := timeutil.HistogramSnapshot{Count: h.GetSampleCount(), Sum: time.Duration(h.GetSampleSum())}
 	fine := h.GetBucket()
 	var below uint64
 	for i := range writeBuckets {
@@ -62,7 +62,7 @@ func convertHistogram(h *dto.Histogram) histogram.HistogramSnapshot {
 
 // WriteLatency returns the histogram of write durations (Stats.Writes). It is cheaper than calling
 // Stats.
-func (s *Store) WriteLatency() histogram.HistogramSnapshot { return s.writes.Snapshot() }
+func (s *Store) WriteLatency() timeutil.HistogramSnapshot { return s.writes.Snapshot() }
 
 // DiskDelay returns the total time in which a busy disk has delayed writes.
 func (s *Store) DiskDelay() time.Duration { return s.delay.Total() }

@@ -16,15 +16,13 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/histogram"
-	"github.com/kvd-io/kvd/internal/base/process"
-	"github.com/kvd-io/kvd/internal/base/progress"
-	"github.com/kvd-io/kvd/internal/disk/bufferedfs"
-	"github.com/kvd-io/kvd/internal/disk/lineage"
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
+	"github.com/kvd-io/kvd/internal/diskfs"
+	"github.com/kvd-io/kvd/internal/pebbleutil"
+	"github.com/kvd-io/kvd/internal/pressure"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
-	"github.com/kvd-io/kvd/multiraft/internal/removal"
+	"github.com/kvd-io/kvd/multiraft/lineage"
+	"github.com/kvd-io/kvd/multiraft/removal"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -97,11 +95,11 @@ type Store struct {
 	cache *pebble.Cache
 	busy  *busyNotifier
 	// writes is a histogram of the durations of synced Pebble commits.
-	writes *histogram.Histogram
+	writes *timeutil.Histogram
 	delay  pressure.DiskDelay
 	// commits tracks the Pebble batch commits that are in progress, so that a stalled disk can be
 	// detected.
-	commits progress.Progress
+	commits timeutil.Progress
 	syncer  syncer
 	// watch is the handle of Pebble's disk health checks. Closing it stops those checks.
 	watch    io.Closer
@@ -176,7 +174,7 @@ func Open(opts Options) (*Store, error) {
 		opts.MemtableBytes = MemtableBytes
 	}
 	s := &Store{opts: opts, cache: pebble.NewCache(memtables*opts.MemtableBytes + blockBytes), busy: newBusyNotifier(opts.Busy),
-		writes: histogram.NewHistogram(lowestWrite, writeBuckets)}
+		writes: timeutil.NewHistogram(lowestWrite, writeBuckets)}
 	s.syncer.s = s
 	s.mu.replicas = make(map[raftio.NodeInfo]*replica)
 	if s.opts.FS == nil {
@@ -191,7 +189,7 @@ func Open(opts Options) (*Store, error) {
 	s.opts.FS, s.watch = vfs.WithDiskHealthChecks(s.opts.FS, slowDisk, nil, func(i vfs.DiskSlowInfo) {
 		s.opts.Logger.Warn("the disk of the raft log is slow", zap.Stringer("operation", i.OpType), zap.Duration("since", i.Duration))
 	})
-	s.opts.FS = &notingFS{FS: bufferedfs.NewBuffered(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
+	s.opts.FS = &notingFS{FS: diskfs.NewBuffered(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
 	s.failStop = &failStopFS{FS: s.opts.FS}
 	o := s.pebbleOptions()
 	if opts.OpenTables > 0 {
@@ -218,7 +216,7 @@ func Open(opts Options) (*Store, error) {
 	if err := s.openFiled(cmp.Or(opts.WALDir, opts.Dir)); err != nil {
 		return nil, errors.Join(err, s.lineage.close(), s.close())
 	}
-	stop := func(err error) { process.ExitProcess(s.opts.Logger, s.opts.Fatal, err) }
+	stop := func(err error) { pressure.ExitProcess(s.opts.Logger, s.opts.Fatal, err) }
 	s.failStop.stop.Store(&stop)
 	return s, nil
 }
@@ -339,8 +337,8 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	if took, least := int64(time.Since(began)), s.quickest.Load(); took < least || least == 0 {
 		s.quickest.Store(took)
 	}
-	if flushed := s.flushed.Load(); !pebblemem.InHeap && flushed != nil && began.Sub(*flushed) >= spareLifetime {
-		pebblemem.FreeSpareMemtable(s.db)
+	if flushed := s.flushed.Load(); !pebbleutil.InHeap && flushed != nil && began.Sub(*flushed) >= spareLifetime {
+		pebbleutil.FreeSpareMemtable(s.db)
 	}
 	return nil
 }
@@ -455,7 +453,7 @@ func (l *pebbleLogger) Errorf(format string, args ...any) {
 
 // Fatalf exits the process, because Pebble requires that it does not return.
 func (l *pebbleLogger) Fatalf(format string, args ...any) {
-	process.ExitProcess(l.s.opts.Logger, l.s.opts.Fatal, fmt.Errorf("logstore: "+format, args...))
+	pressure.ExitProcess(l.s.opts.Logger, l.s.opts.Fatal, fmt.Errorf("logstore: "+format, args...))
 }
 
 // Flush writes the memtables to tables and starts a new write-ahead log. Afterward, the store no

@@ -4,7 +4,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/multiraft/internal/removal"
+	"github.com/kvd-io/kvd/multiraft/removal"
 )
 
 // synced holds the term and the last log index of a replica that are known to be on disk. The

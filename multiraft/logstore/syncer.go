@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 const (
@@ -117,7 +117,7 @@ func (y *syncer) run() {
 			case w.done != nil:
 				w.done <- err
 			case err != nil:
-				process.ExitProcess(y.s.opts.Logger, y.s.opts.Fatal, err)
+				pressure.ExitProcess(y.s.opts.Logger, y.s.opts.Fatal, err)
 			}
 			for _, a := range w.appends {
 				a.synced()
@@ -137,7 +137,7 @@ func (y *syncer) next() (writes []unsyncedWrite) {
 		// coarse for such a short delay.
 		end := time.Now().Add(min(time.Duration(y.s.quickest.Load())/gatherDivisor, maxGather))
 		for i := 0; i < gatherYields && time.Now().Before(end); i++ {
-			process.Yield()
+			pressure.Yield()
 		}
 		y.mu.Lock()
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/pressure"
 )
 
 // BenchmarkRoundTrip measures echoed frames, with different numbers of frames in flight.
@@ -72,7 +72,7 @@ func BenchmarkCallers(b *testing.B) {
 			var left atomic.Int64
 			left.Store(int64(b.N))
 			var wg sync.WaitGroup
-			before := process.CPUTime()
+			before := pressure.CPUTime()
 			for i := range callers {
 				wg.Go(func() {
 					frame := make([]byte, 300)
@@ -87,7 +87,7 @@ func BenchmarkCallers(b *testing.B) {
 				})
 			}
 			wg.Wait()
-			b.ReportMetric(float64(process.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
+			b.ReportMetric(float64(pressure.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
 		})
 	}
 }

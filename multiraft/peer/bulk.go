@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
-	caller "github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -317,7 +317,7 @@ type handedAddr struct{}
 func (handedAddr) Network() string { return "peer" }
 func (handedAddr) String() string  { return "peer" }
 
-var _ caller.PeerAuthInfo = handedInfo{}
+var _ reqctx.PeerAuthInfo = handedInfo{}
 
 // TLSState returns the TLS state of a gRPC call's connection, or nil without TLS. The audit log
 // uses it to record the certificate of a process that joins the cluster.
@@ -332,9 +332,9 @@ func (i handedInfo) TLSState() *tls.ConnectionState {
 	return new(secure.ConnectionState())
 }
 
-// DialAsNonMember creates a gRPC connection to the peer port at url, for a process that is not a member yet.
-// Only the methods in Config.Open are served on it. clientTLS is used for https and unixs URLs. The
-// caller must close the connection.
+// DialAsNonMember creates a gRPC connection to the peer port at url, for a process that is not a
+// member yet. Only the methods in Config.Open are served on it. clientTLS is used for https and
+// unixs URLs. The caller must close the connection.
 func DialAsNonMember(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
 	if _, _, _, err := parseURL(url, clientTLS != nil); err != nil {
 		return nil, err

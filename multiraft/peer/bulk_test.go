@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -77,7 +77,7 @@ func callWithoutHandshake(t *testing.T, from *Mesh, to uint64) error {
 }
 
 // mutualTLS configures a mesh with a certificate from issuer, and to trust the given CA.
-func mutualTLS(t *testing.T, issuer, trust *testcert.Cert) func(*Config) {
+func mutualTLS(t *testing.T, issuer, trust *testutil.Cert) func(*Config) {
 	certs := []tls.Certificate{issuer.Issue(t, "member", "127.0.0.1").Certificate}
 	return func(c *Config) {
 		c.ServerTLS = &tls.Config{Certificates: certs, ClientCAs: trust.Pool, ClientAuth: tls.RequireAndVerifyClientCert}
@@ -86,7 +86,7 @@ func mutualTLS(t *testing.T, issuer, trust *testcert.Cert) func(*Config) {
 }
 
 func TestMutualTLSAcceptsOnlyCertificatesFromTrustedCA(t *testing.T) {
-	ca, other := testcert.NewCA(t, "authority"), testcert.NewCA(t, "authority")
+	ca, other := testutil.NewCA(t, "authority"), testutil.NewCA(t, "authority")
 	n := newTestNet(t)
 	a, b := n.member(1, mutualTLS(t, ca, ca)), n.member(2, mutualTLS(t, ca, ca))
 	got := make(chan string, 1)

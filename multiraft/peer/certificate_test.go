@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 func TestCertificateIsAttributedToMemberByHostNames(t *testing.T) {
-	ca := testcert.NewCA(t, "authority")
+	ca := testutil.NewCA(t, "authority")
 	names := map[uint64][]string{
 		1: {"https://m1.example:2380"}, 2: {"https://m2.example:2380"}, 3: {"https://m3.example:2380", "https://10.0.0.3:2380"},
 		4: {"https://[fd00::4]:2380"}, 5: {"https://m1.example:2381"}, 6: {"unixs:///run/m6"},
@@ -47,7 +47,7 @@ func TestCertificateIsAttributedToMemberByHostNames(t *testing.T) {
 // One member's certificate cannot be used by another member, on the mesh or over gRPC. A
 // certificate that names the hosts of both is accepted.
 func TestCertificateOfAnotherMemberIsRejected(t *testing.T) {
-	ca := testcert.NewCA(t, "authority")
+	ca := testutil.NewCA(t, "authority")
 	own, shared := ca.Issue(t, "member", "127.0.0.1").Certificate, ca.Issue(t, "member", "127.0.0.1", "m3.example").Certificate
 	n := newTestNet(t)
 	table := map[uint64][]string{3: {"https://m3.example:2380"}}

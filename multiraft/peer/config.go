@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
-	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/multiraft/lineage"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -210,5 +210,5 @@ type Status struct {
 	// and failed dials. None of them includes gRPC traffic.
 	Sent, Received, Failures uint64
 	// RTTs is a histogram of all ping round-trip times.
-	RTTs histogram.HistogramSnapshot
+	RTTs timeutil.HistogramSnapshot
 }

@@ -26,7 +26,7 @@
 //	receipt  confirms that bytes have arrived      the target        outgoing, as for pong
 //
 // Payloads on the raft channel belong to package multiraft. On the request channel, the first byte
-// of a payload is its kind, which package internal/net/peerframe assigns to a handler.
+// of a payload is its kind, which package proto/peerframe assigns to a handler.
 //
 // # Guarantees
 //

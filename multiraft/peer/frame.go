@@ -9,7 +9,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // A frame has the layout length[4] checksum[4] payload[length]. The upper four bits of the length

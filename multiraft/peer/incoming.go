@@ -14,7 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -112,7 +112,7 @@ func (s *incomingSlot) release() {
 // accept accepts connections from one listener until the listener is closed.
 func (m *Mesh) accept(l net.Listener) {
 	defer m.wg.Done()
-	delay := backoff.NewBackoff(5*time.Millisecond, time.Second)
+	delay := timeutil.NewBackoff(5*time.Millisecond, time.Second)
 	for {
 		conn, err := l.Accept()
 		if err != nil {

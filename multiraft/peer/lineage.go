@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/multiraft/lineage"
 )
 
 // This file exchanges lineage tables, which detect Raft logs that were rolled back (see package

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/multiraft/lineage"
 )
 
 // lineageAt returns the [lineage.Table] of a member whose process has started at the given log

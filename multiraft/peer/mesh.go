@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // Handler processes one frame on the connection's reader goroutine. The frame is valid only during
@@ -76,7 +76,7 @@ type remote struct {
 	offered atomic.Pointer[[]byte]
 	// rtts is the histogram of ping round-trip times. The counters sent, received and failures
 	// count bytes sent, bytes received and errors. Status reports all four.
-	rtts                     *histogram.Histogram
+	rtts                     *timeutil.Histogram
 	sent, received, failures atomic.Uint64
 }
 
@@ -377,7 +377,7 @@ func (m *Mesh) remote(id uint64) *remote {
 	if r := old[id]; r != nil {
 		return r
 	}
-	r := &remote{id: id, rtts: histogram.NewHistogram(lowestRTT, rttBuckets)}
+	r := &remote{id: id, rtts: timeutil.NewHistogram(lowestRTT, rttBuckets)}
 	for ch := range r.out {
 		r.out[ch] = newOutgoing(m, r, Channel(ch))
 	}

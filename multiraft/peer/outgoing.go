@@ -14,8 +14,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 const (
@@ -162,12 +162,12 @@ func (o *outgoing) fullLocked(n int) bool {
 }
 
 func (o *outgoing) wakeWriter() {
-	notify.Wake(o.wake)
+	syncutil.Wake(o.wake)
 }
 
 // kickDial cuts a backoff short, because the peer has just shown that it is alive.
 func (o *outgoing) kickDial() {
-	notify.Wake(o.kick)
+	syncutil.Wake(o.kick)
 }
 
 var (
@@ -322,7 +322,7 @@ func (o *outgoing) breakConn(cause error) {
 // member has no address.
 func (o *outgoing) run() {
 	defer o.m.wg.Done()
-	delay := backoff.NewBackoff(minBackoff, maxBackoff)
+	delay := timeutil.NewBackoff(minBackoff, maxBackoff)
 	search := o.searchRelay()
 	defer func() { search.stop() }()
 	for o.m.ctx.Err() == nil {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 // lossyLink forwards connections to a URL and returns its own. While broken is set it accepts all
@@ -83,7 +83,7 @@ func triangle(t *testing.T, adjust func(id uint64, c *Config)) (a, b, relay *Mes
 }
 
 func TestABrokenLinkIsRelayedUntilItWorksAgain(t *testing.T) {
-	ca := testcert.NewCA(t, "authority")
+	ca := testutil.NewCA(t, "authority")
 	for name, adjust := range map[string]func(uint64, *Config){
 		"plain": func(uint64, *Config) {},
 		"TLS":   func(_ uint64, c *Config) { mutualTLS(t, ca, ca)(c) },
@@ -132,7 +132,7 @@ func TestRelayRejectsTargetToWhichItHasNoHealthyDirectLink(t *testing.T) {
 
 // The target checks the dialler's own certificate, not the relay's.
 func TestRelayedConnectionIsAuthenticatedByCertificateOfTheDialer(t *testing.T) {
-	ca := testcert.NewCA(t, "authority")
+	ca := testutil.NewCA(t, "authority")
 	cert := ca.Issue(t, "member", "127.0.0.1").Certificate
 	a, _, _, _, _ := triangle(t, func(id uint64, c *Config) {
 		c.ServerTLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: ca.Pool, ClientAuth: tls.RequireAndVerifyClientCert}

@@ -14,7 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 )
 
 // ErrOutlived means that this data directory is an old disk image or a copy. The member has since
@@ -156,7 +156,7 @@ func (r *Runs) change(edit func(*storedRuns) bool) error {
 	}
 	r.mu.Unlock()
 	if changed && err == nil {
-		err = durable.WriteAtomically(r.path, append(b, '\n'))
+		err = diskutil.WriteAtomically(r.path, append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("peer: writing %s: %w", r.path, err)

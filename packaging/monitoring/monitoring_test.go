@@ -31,7 +31,7 @@ func served(t *testing.T) map[string]bool {
 			names[m[1]+"_bucket"] = true
 		}
 	}
-	source, err := os.ReadFile("../../internal/feature/tenant/node/metrics.go")
+	source, err := os.ReadFile("../../feature/tenant/metrics.go")
 	require.NoError(t, err)
 	for _, name := range regexp.MustCompile(`kvd_tenant_\w+`).FindAllString(string(source), -1) {
 		names[name] = true

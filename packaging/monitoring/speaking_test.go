@@ -83,8 +83,8 @@ const podPends = `
   kube_pod_container_resource_requests{namespace="data", pod="store-kvd-1", container="kvd", node="n", resource="cpu", unit="core"} 0.5x10000
 `
 
-// tenantMembers holds the series of a tenant with two members. One member loses its leader after one
-// hour, and the other after two hours. The tenant's size grows by 1% of its quota per minute.
+// tenantMembers holds the series of a tenant with two members. One member loses its leader after
+// one hour, and the other after two hours. The tenant's size grows by 1% of its quota per minute.
 const tenantMembers = `
   kvd_tenant_writable{job="kvd", instance="a", tenant="team-a"} 1x60 0x200
   kvd_tenant_writable{job="kvd", instance="b", tenant="team-a"} 1x120 0x140

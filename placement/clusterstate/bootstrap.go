@@ -137,14 +137,15 @@ func (c *Cluster) Voters() map[uint64]uint64 {
 	return voters
 }
 
-// TenantMemberURL returns the peer URL of a tenant's member. Tools expect each member to have a unique peer
-// URL. This URL cannot be dialed, because tenant members communicate through their hosts.
+// TenantMemberURL returns the peer URL of a tenant's member. Tools expect each member to have a
+// unique peer URL. This URL cannot be dialed, because tenant members communicate through their
+// hosts.
 func TenantMemberURL(t *kvdpb.Tenant, member uint64) string {
 	return fmt.Sprintf("http://seat-%d.invalid:2380", member-t.ClusterId)
 }
 
-// TenantBootstrap is like Bootstrap, for a tenant. It uses the tenant's record and the initial split
-// keys.
+// TenantBootstrap is like Bootstrap, for a tenant. It uses the tenant's record and the initial
+// split keys.
 func TenantBootstrap(t *kvdpb.Tenant, splitKeys [][]byte) (*Cluster, error) {
 	c := &Cluster{ID: t.ClusterId}
 	for replica := uint64(1); replica <= uint64(t.Founders); replica++ {

@@ -3,14 +3,13 @@ package clusterstate
 import (
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/store/capacity"
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // Capacity combines a measurement of disk space with the view's replicas and tenants.
-func (v *View) Capacity(space *replication.Space) *capacity.Capacity {
-	return capacity.NewCapacity(capacity.Layout{
+func (v *View) Capacity(space *replication.Space) *replication.Capacity {
+	return replication.NewCapacity(replication.Layout{
 		Members: v.Members, Shards: v.Map.Live(), Tenants: v.tenants, Replicas: v.WantedReplicas(),
 		NoSpace:      slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NO_SPACE }),
 		RemovalWaits: slices.ContainsFunc(v.Departing, (*kvdpb.Member).GetAwaitsSpace),

@@ -34,22 +34,22 @@
 //	KeepHistory        raises the history floor, and           the sequencer's       owners of shards
 //	                   records revision timestamps             member, router,
 //	                                                           server/past
-//	NoteBackup         records continuous backup progress      internal/feature/backup/node       the sequencer's
+//	NoteBackup         records continuous backup progress      feature/archive/archiver       the sequencer's
 //	                   (backup.go)                                                   member
-//	ChangeLimit        changes a client limit                  server/operations     server/limits
+//	ChangeLimit        changes a client limit                  feature/admin     server
 //	ChangeTenants      changes tenant records (tenants.go)     server                all members
 //	UpdateMember       sets a member's name, client URLs, zone the member            -
 //	Auth               changes users and roles                 a client              package auth
-//	RaiseAlarm         activates an alarm                      server/space,         api, server
-//	                                                           server/integrity,
+//	RaiseAlarm         activates an alarm                      datadir/space,         api, server
+//	                                                           feature/health/integrity,
 //	                                                           a client
-//	ClearAlarm         clears an alarm                         server/space,         api, server
+//	ClearAlarm         clears an alarm                         datadir/space,         api, server
 //	                                                           a client
 //	Downgrade          records the downgrade target version    a client              api
-//	SetClusterSettings replaces the settings                   server/operations     their readers
+//	SetClusterSettings replaces the settings                   feature/admin     their readers
 //	RaiseLevel         raises the cluster's level              the sequencer's       all members
 //	                                                           member
-//	Standby            changes standby state (standby.go)      internal/feature/migrate/node        the sequencer,
+//	Standby            changes standby state (standby.go)      feature/migrate        the sequencer,
 //	                                                                                 package auth
 //
 //	AddMember          adds a member                           a client              the sequencer's
@@ -68,23 +68,23 @@
 //	ConfirmSeed        confirms a member's seed; a             shard/manager         all members
 //	                   majority makes the child live
 //	AbortSplit         abandons the child                      shard/manager         its members
-//	MarkSplit          records who requested a split           server/operations     the balancer
+//	MarkSplit          records who requested a split           feature/admin     the balancer
 //
 //	AddReplica         starts adding a replica                 scheduling,           the shard's owner
-//	                                                           server/operations
+//	                                                           feature/admin
 //	PromoteReplica     records that the replica votes          shard/manager         the shard's owner
 //	RemoveReplica      starts removing a replica               scheduling,           the shard's owner
-//	                                                           server/operations,
+//	                                                           feature/admin,
 //	                                                           shard/manager
 //	DropReplica        records that it left its raft group     shard/manager         its member
-//	RebuildReplica     starts rebuilding a replica             server/operations,    the shard's owner
+//	RebuildReplica     starts rebuilding a replica             feature/admin,    the shard's owner
 //	                                                           shard/manager
 //	LimitReplicas      keeps the default at three replicas     scheduling            scheduling
-//	PreferOwner        sets the preferred owner of a           server/operations,    the shard's owner
+//	PreferOwner        sets the preferred owner of a           feature/admin,    the shard's owner
 //	                   shard                                   shard/manager
 //
-//	BeginMerge         marks two neighbors for a merge         server/operations     owners of both
-//	AbortMerge         abandons the merge                      server/operations,    owners of both
+//	BeginMerge         marks two neighbors for a merge         feature/admin     owners of both
+//	AbortMerge         abandons the merge                      feature/admin,    owners of both
 //	                                                           shard/manager
 //	MergeAborted       records that the abort is complete      shard/manager         -
 //	MergeSurrendered   records the point of no return          shard/manager         the left owner

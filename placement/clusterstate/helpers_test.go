@@ -5,14 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/placement/clustertest"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // testInit returns the bootstrap entry of a cluster whose members have the IDs 1 to members.
 func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
-	return clustertest.InitCluster(t, FirstShards, members, splitKeys...)
+	return testutil.InitCluster(t, FirstShards, members, splitKeys...)
 }
 
 const (

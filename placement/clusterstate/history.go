@@ -36,8 +36,8 @@ func HistoryKept(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.HistorySeconds, defaultHistory)) * time.Second
 }
 
-// MaxTimestampInterval returns the longest interval between recorded revision timestamps. The interval
-// grows with the history retention period, to limit the number of timestamps.
+// MaxTimestampInterval returns the longest interval between recorded revision timestamps. The
+// interval grows with the history retention period, to limit the number of timestamps.
 func MaxTimestampInterval(s *kvdpb.ClusterSettings) time.Duration {
 	return max(time.Second, HistoryKept(s)/pointsKept)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/testutil/testseed"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -113,7 +113,7 @@ func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 // after the history floor has risen and after the state was reloaded from records or a snapshot.
 func TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
-	seed := testseed.NewSeed(t)
+	seed := testutil.NewSeed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	var list []PointInTime
 	revision, millis := int64(10), int64(1_700_000_000_000)

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/protoutil"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -55,12 +55,12 @@ func (s *State) keepBackupFormat() {
 // with the same result.
 func Understood(c *kvdpb.PlacementCommand) error {
 	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
-		return &protocheck.UnknownFieldError{What: "the rise of the cluster's level"}
+		return &protoutil.UnknownFieldError{What: "the rise of the cluster's level"}
 	}
 	if c.GetCommand() == nil && len(c.ProtoReflect().GetUnknown()) > 0 {
-		return &protocheck.UnknownFieldError{What: "a command of the placement group"}
+		return &protoutil.UnknownFieldError{What: "a command of the placement group"}
 	}
-	return protocheck.CheckKnownFields(c)
+	return protoutil.CheckKnownFields(c)
 }
 
 // etcd's cluster ID is a hash of the bootstrap flags. A cluster therefore shares it with its

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -9,11 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/backup/archive/seal"
-	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/bytesize"
-	"github.com/kvd-io/kvd/placement/balance"
+	"github.com/kvd-io/kvd/config/backuptarget"
+	"github.com/kvd-io/kvd/internal/pressure"
+	"github.com/kvd-io/kvd/internal/textutil"
+	"github.com/kvd-io/kvd/placement/scheduler/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -166,7 +165,7 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.MaxTransfersPerMinute }, plain),
 	toggle("raise-level", "enable a release's new features once all members run it; turn off to keep a downgrade possible", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.RaiseLevel }),
-	text("backup-target", "destination of the continuous backup, "+target.Schemes+"; empty disables the backup", checkTarget,
+	text("backup-target", "destination of the continuous backup, "+backuptarget.Schemes+"; empty disables the backup", checkTarget,
 		func(c *kvdpb.ClusterSettings) **string { return &c.BackupTarget }),
 	number("backup-keep-days", "retention window of the continuous backup for point-in-time recovery, in days",
 		defaultKeepDays, 1, maxKeepDays,
@@ -193,7 +192,7 @@ func checkTarget(url string) error {
 	if url == "" {
 		return nil
 	}
-	_, err := target.Parse(url)
+	_, err := backuptarget.Parse(url)
 	return err
 }
 
@@ -205,7 +204,7 @@ func checkFormat(format string) error {
 }
 
 func checkKeys(text string) error {
-	_, err := seal.ParseRecipients(text)
+	_, err := backuptarget.ParseRecipients(text)
 	return err
 }
 
@@ -283,7 +282,7 @@ var (
 			}
 			return strconv.FormatUint(n, 10)
 		},
-		bytesize.ParseSize,
+		textutil.ParseSize,
 	}
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 func TestClusterSettingInAMembersFilePointsToKvctl(t *testing.T) {
@@ -18,6 +18,6 @@ func TestClusterSettingInAMembersFilePointsToKvctl(t *testing.T) {
 		cfg, err := config.FromFile(path)
 		require.NoError(t, err)
 		require.Len(t, cfg.Warnings, 1)
-		require.Contains(t, cfg.Warnings[0].Reason, "kvctl cluster settings set "+s.Name, "add it to clusterSettings in server/config")
+		require.Contains(t, cfg.Warnings[0].Reason, "kvctl cluster settings set "+s.Name, "add it to clusterSettings in config")
 	}
 }

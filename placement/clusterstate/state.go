@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -374,11 +374,11 @@ func (s *State) meta() *kvdpb.PlacementState {
 // StateFromProto builds a state from p and takes ownership of p. It returns an error if p violates
 // an invariant or contains data that only a newer build understands.
 func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
-	if err := protocheck.CheckKnownFields(p); err != nil {
+	if err := protoutil.CheckKnownFields(p); err != nil {
 		return nil, err
 	}
 	if p.GetLevel() > uint32(version.Newest) {
-		return nil, &protocheck.UnknownFieldError{What: "the placement group's state"}
+		return nil, &protoutil.UnknownFieldError{What: "the placement group's state"}
 	}
 	s := NewState()
 	s.setMeta(p)

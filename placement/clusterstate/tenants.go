@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -97,8 +97,8 @@ func TenantMembers(t *kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] {
 	}
 }
 
-// TenantMemberOf returns the record of the tenant member with the given ID, even if the member was removed.
-// It returns nil for an unknown ID.
+// TenantMemberOf returns the record of the tenant member with the given ID, even if the member was
+// removed. It returns nil for an unknown ID.
 func TenantMemberOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
 	if i := member - t.GetClusterId() - 1; i < uint64(len(t.GetSeats())) {
 		return t.Seats[i]
@@ -106,7 +106,8 @@ func TenantMemberOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
 	return nil
 }
 
-// TenantMemberOn returns the ID and record of the tenant's member on a host. seat is nil if there is none.
+// TenantMemberOn returns the ID and record of the tenant's member on a host. seat is nil if there
+// is none.
 func TenantMemberOn(t *kvdpb.Tenant, host uint64) (member uint64, tenantMember *kvdpb.Seat) {
 	for member, tenantMember := range TenantMembers(t) {
 		if tenantMember.Host == host {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/printable"
+	"github.com/kvd-io/kvd/internal/textutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -111,7 +111,7 @@ func (v *View) Peer(id uint64) *kvdpb.Member {
 // hexadecimal, as etcdctl shows it, if the member is unknown or has never started.
 func (v *View) Name(member uint64) string {
 	if name := v.Peer(member).GetName(); name != "" {
-		return printable.OneLine(name)
+		return textutil.OneLine(name)
 	}
 	return fmt.Sprintf("%x", member)
 }

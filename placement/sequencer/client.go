@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -397,7 +397,7 @@ func (c *Client) failed(l Lane, number uint64) {
 func (c *Client) backOffLocked(l Lane) {
 	ls := &c.mu.lanes[l]
 	ls.awaitingResponse = false
-	wait := backoff.BackoffDelay(Soon, Later, ls.tries)
+	wait := timeutil.BackoffDelay(Soon, Later, ls.tries)
 	ls.tries++
 	c.armLocked(l, wait)
 }
@@ -497,10 +497,10 @@ func (c *Client) HandleResponse(a *Response) {
 	c.overlap()
 }
 
-// responseFrom processes a response from the sequencer, and reports whether the client has a message
-// to send now. The parameter "known" is the newest sequencer epoch that the client knows. If the
-// response redirects to a sequencer of a later epoch, the client follows it immediately. After any
-// other redirect, the client backs off first.
+// responseFrom processes a response from the sequencer, and reports whether the client has a
+// message to send now. The parameter "known" is the newest sequencer epoch that the client knows.
+// If the response redirects to a sequencer of a later epoch, the client follows it immediately.
+// After any other redirect, the client backs off first.
 func (c *Client) responseFrom(a *Response, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]

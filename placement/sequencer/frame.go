@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/net/peerframe"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/peerframe"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -31,8 +31,8 @@ const (
 	lanes
 )
 
-// Request is one request message to the sequencer. When a message on [MainLane] is resent, it keeps its
-// Number and gets the same response.
+// Request is one request message to the sequencer. When a message on [MainLane] is resent, it keeps
+// its Number and gets the same response.
 type Request struct {
 	lane        Lane
 	Incarnation uint64
@@ -46,8 +46,8 @@ type Request struct {
 	follows bool
 }
 
-// followsLane is the lane byte of a request on [MainLane] that has Request.follows set. It is sent from
-// level 9 on.
+// followsLane is the lane byte of a request on [MainLane] that has Request.follows set. It is sent
+// from level 9 on.
 const followsLane = 0x80
 
 // verdict is the status of a response.

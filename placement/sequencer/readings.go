@@ -164,8 +164,8 @@ func (r *readings) stopTimer() {
 	}
 }
 
-// handleReadingResponse processes the response to a pipelined current-revision request. The response also
-// serves the callers of all earlier requests that are still in flight.
+// handleReadingResponse processes the response to a pipelined current-revision request. The
+// response also serves the callers of all earlier requests that are still in flight.
 func (c *Client) handleReadingResponse(a *Response) {
 	now := c.now()
 	c.mu.Lock()

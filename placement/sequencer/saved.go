@@ -3,7 +3,7 @@ package sequencer
 import (
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 

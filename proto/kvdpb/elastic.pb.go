@@ -887,7 +887,7 @@ func (x *PreferOwner) GetAutomatic() bool {
 type ClusterSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// replicas is the number of replicas per shard, if there are enough members. The default is 3, or
-	// 5 once five members vote in a cluster created with that default (package internal/store/replication).
+	// 5 once five members vote in a cluster created with that default (package internal/replication).
 	Replicas *uint32 `protobuf:"varint,1,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
 	// repair rebuilds replicas that are missing or on departed members. Default on.
 	Repair *bool `protobuf:"varint,2,opt,name=repair,proto3,oneof" json:"repair,omitempty"`

@@ -1967,7 +1967,7 @@ type PlacementState struct {
 	// have the same cluster ID. Since level 7.
 	Incarnation uint64 `protobuf:"fixed64,83,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// replicas_scale means that the default replica count rises to five once five members vote. Since
-	// level 8; package internal/store/replication describes the older form.
+	// level 8; package internal/replication describes the older form.
 	ReplicasScale bool `protobuf:"varint,90,opt,name=replicas_scale,json=replicasScale,proto3" json:"replicas_scale,omitempty"`
 	// base_term is the last Raft term of the etcd cluster that this cluster was converted from. It is
 	// added to the term that clients see. Since level 10.

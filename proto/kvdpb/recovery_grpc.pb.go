@@ -183,7 +183,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Recovery is served on the peer port. Package server/internal/recovery describes the protocol.
+// Recovery is served on the peer port. Package server/recovery describes the protocol.
 type RecoveryClient interface {
 	// Survey reports the replicas on this member's disk.
 	Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyResponse, error)
@@ -270,7 +270,7 @@ func (c *recoveryClient) Progress(ctx context.Context, in *RecoveryProgressReque
 // All implementations must embed UnimplementedRecoveryServer
 // for forward compatibility.
 //
-// Recovery is served on the peer port. Package server/internal/recovery describes the protocol.
+// Recovery is served on the peer port. Package server/recovery describes the protocol.
 type RecoveryServer interface {
 	// Survey reports the replicas on this member's disk.
 	Survey(context.Context, *SurveyRequest) (*SurveyResponse, error)

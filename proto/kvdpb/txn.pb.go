@@ -486,7 +486,7 @@ type Prepared struct {
 	// spans has one span that covers the written keys, if there are any. Since level 6.
 	Staged *StagedWrites `protobuf:"bytes,22,opt,name=staged,proto3" json:"staged,omitempty"`
 	// packed_participants replaces participants, staged.generations and staged.epochs in a staged
-	// part. It has the encoding of internal/store/partlist. Since level 10.
+	// part. It has the encoding of shard/crossshard. Since level 10.
 	PackedParticipants []byte `protobuf:"bytes,23,opt,name=packed_participants,json=packedParticipants,proto3" json:"packed_participants,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

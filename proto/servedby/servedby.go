@@ -40,8 +40,8 @@ func Respond(ctx context.Context, m *kvdpb.ServedBy) {
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(answer, string(b)))
 }
 
-// FromTrailer decodes the ServedBy message from a call's gRPC trailer. It returns nil if the trailer
-// has none.
+// FromTrailer decodes the ServedBy message from a call's gRPC trailer. It returns nil if the
+// trailer has none.
 func FromTrailer(trailer metadata.MD) *kvdpb.ServedBy {
 	v := trailer.Get(answer)
 	if len(v) == 0 {

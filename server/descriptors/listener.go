@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // Clients returns a listener that rejects connections once their file descriptor budget is used up.
@@ -117,7 +117,7 @@ type monitored struct {
 
 func (m *monitored) add(conn net.Conn) net.Conn {
 	c := &monitor{Conn: conn, all: m}
-	c.last.Store(monotime.MonoNow())
+	c.last.Store(timeutil.MonoNow())
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.open == nil {
@@ -157,14 +157,14 @@ type monitor struct {
 func (c *monitor) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.last.Store(monotime.MonoNow())
+		c.last.Store(timeutil.MonoNow())
 		c.pending.Store(true)
 	}
 	return n, err
 }
 
 func (c *monitor) Write(b []byte) (int, error) {
-	c.last.Store(monotime.MonoNow())
+	c.last.Store(timeutil.MonoNow())
 	c.pending.Store(false)
 	return c.Conn.Write(b)
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -52,7 +52,7 @@ type distribution struct {
 	unit   time.Duration
 	labels []string
 	values []string
-	value  func(*snapshot) histogram.HistogramSnapshot
+	value  func(*snapshot) timeutil.HistogramSnapshot
 }
 
 func (m *scalar) desc() *prometheus.Desc { return prometheus.NewDesc(m.name, m.help, nil, nil) }
@@ -109,7 +109,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(appliedDesc, gauge, float64(s.replicas.applied))
 }
 
-func histogramMetric(desc *prometheus.Desc, h histogram.HistogramSnapshot, unit time.Duration, labels ...string) prometheus.Metric {
+func histogramMetric(desc *prometheus.Desc, h timeutil.HistogramSnapshot, unit time.Duration, labels ...string) prometheus.Metric {
 	buckets := make(map[float64]uint64, len(h.Bounds))
 	for i, bound := range h.Bounds {
 		buckets[float64(bound)/float64(unit)] = h.Cumulative[i]

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -28,7 +28,7 @@ func nothing[T any]() (zero T) { return zero }
 
 // fakeSources returns Sources with values that the test controls.
 func fakeSources(raft *multiraft.Stats) Sources {
-	h := histogram.NewHistogram(time.Millisecond, 3)
+	h := timeutil.NewHistogram(time.Millisecond, 3)
 	h.Observe(3 * time.Millisecond)
 	h.Observe(time.Hour)
 	return Sources{

@@ -8,7 +8,7 @@ import (
 
 	etcdruntime "go.etcd.io/etcd/pkg/v3/runtime"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -17,9 +17,9 @@ func zero(*snapshot) float64 { return 0 }
 
 // none returns a function that always yields an empty histogram. The arguments give the histogram
 // the same buckets as the corresponding etcd metric.
-func none(lowest time.Duration, n int) func(*snapshot) histogram.HistogramSnapshot {
-	empty := histogram.NewHistogram(lowest, n).Snapshot()
-	return func(*snapshot) histogram.HistogramSnapshot { return empty }
+func none(lowest time.Duration, n int) func(*snapshot) timeutil.HistogramSnapshot {
+	empty := timeutil.NewHistogram(lowest, n).Snapshot()
+	return func(*snapshot) timeutil.HistogramSnapshot { return empty }
 }
 
 // Reasons why a metric of etcd is always zero.
@@ -168,17 +168,17 @@ var vectors = append([]vector{
 // distributions are etcd's histograms.
 var distributions = []distribution{
 	{"etcd_disk_wal_fsync_duration_seconds", "The latency distributions of fsync called by WAL.",
-		time.Second, nil, nil, func(s *snapshot) histogram.HistogramSnapshot { return orNone(s.raft.Log.Fsyncs) }},
+		time.Second, nil, nil, func(s *snapshot) timeutil.HistogramSnapshot { return orNone(s.raft.Log.Fsyncs) }},
 	{"etcd_disk_wal_write_duration_seconds", "The latency distributions of write called by WAL, including the wait for its fsync.",
-		time.Second, nil, nil, func(s *snapshot) histogram.HistogramSnapshot { return s.raft.Log.Writes }},
+		time.Second, nil, nil, func(s *snapshot) timeutil.HistogramSnapshot { return s.raft.Log.Writes }},
 	{"etcd_disk_backend_commit_duration_seconds", "The latency distributions of commits of applied batches to the stores.",
-		time.Second, nil, nil, func(s *snapshot) histogram.HistogramSnapshot { return s.stores.Commits }},
+		time.Second, nil, nil, func(s *snapshot) timeutil.HistogramSnapshot { return s.stores.Commits }},
 	{"etcd_server_apply_duration_seconds", "The latency distributions of applying one batch of entries to a raft group.",
-		time.Second, []string{"version", "op", "success"}, []string{"v3", "Batch", "true"}, func(s *snapshot) histogram.HistogramSnapshot { return s.raft.Applies }},
+		time.Second, []string{"version", "op", "success"}, []string{"v3", "Batch", "true"}, func(s *snapshot) timeutil.HistogramSnapshot { return s.raft.Applies }},
 	{"etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
 		"Bucketed histogram of the duration of garbage collection steps.",
-		time.Millisecond, nil, nil, func(s *snapshot) histogram.HistogramSnapshot { return s.stores.Collections }},
-	{"etcd_debugging_lease_ttl_total", "Bucketed histogram of lease TTLs.", time.Second, nil, nil, func(s *snapshot) histogram.HistogramSnapshot {
+		time.Millisecond, nil, nil, func(s *snapshot) timeutil.HistogramSnapshot { return s.stores.Collections }},
+	{"etcd_debugging_lease_ttl_total", "Bucketed histogram of lease TTLs.", time.Second, nil, nil, func(s *snapshot) timeutil.HistogramSnapshot {
 		if len(s.leases.TTLs.Bounds) == 0 {
 			return none(lowestTTL, ttlBuckets)(s)
 		}
@@ -199,9 +199,9 @@ var distributions = []distribution{
 }
 
 // orNone replaces a histogram without buckets, which a closed Raft log returns, with an empty one.
-func orNone(h histogram.HistogramSnapshot) histogram.HistogramSnapshot {
+func orNone(h timeutil.HistogramSnapshot) timeutil.HistogramSnapshot {
 	if len(h.Bounds) == 0 {
-		return histogram.NewHistogram(time.Millisecond, 14).Snapshot()
+		return timeutil.NewHistogram(time.Millisecond, 14).Snapshot()
 	}
 	return h
 }

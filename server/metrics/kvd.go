@@ -3,7 +3,7 @@ package metrics
 import (
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/request/logqueue"
+	"github.com/kvd-io/kvd/internal/logging"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
@@ -112,7 +112,7 @@ var kvdScalars = []scalar{
 	{"kvd_disk_ballast_bytes", "Disk space in bytes that this member reserves as ballast and releases when a disk is full.",
 		gauge, func(s *snapshot) float64 { return float64(s.Ballast()) }},
 	{"kvd_log_lines_dropped_total", "Total number of log lines that were dropped because a log output was blocked or failed.",
-		counter, func(*snapshot) float64 { return float64(logqueue.Dropped()) }},
+		counter, func(*snapshot) float64 { return float64(logging.Dropped()) }},
 	{"kvd_damaged_replicas", "The number of this member's replicas that are damaged and have not been replaced yet.",
 		gauge, func(s *snapshot) float64 { return float64(s.Corrupt()) }},
 	{"kvd_fragile_groups",

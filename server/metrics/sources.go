@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -114,7 +114,7 @@ type LeaseStats struct {
 	// Granted, Revoked, Renewed and Expired count the lease operations on this member.
 	Granted, Revoked, Renewed, Expired uint64
 	// TTLs are the times to live that leases were granted with.
-	TTLs histogram.HistogramSnapshot
+	TTLs timeutil.HistogramSnapshot
 }
 
 // The buckets of the lease TTL histogram are the same as etcd's: from 1 second to 3 months.

@@ -21,4 +21,12 @@
 //
 // The semantics follow etcd's documentation of etcdserverpb.KV and the behavior of etcd v3.7
 // (package etcdserver/txn).
+//
+// # MERGED internal store overlay
+//
+// Package overlay lets a request see writes that are ordered before it, but are not in the store
+// yet. Competing writes use it to share a commit.
+//
+// Writes that have no revisions yet get placeholders ([Provisional]), which are replaced once the
+// revisions are assigned ([Assigned]).
 package eval

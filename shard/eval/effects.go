@@ -169,8 +169,8 @@ func (ev *evaluation) addEffect(e mvcc.Effect) error {
 		case !before.Tombstone && e.Tombstone:
 			e.Ended = &mvcc.Put{Sub: ev.subOf(at), Value: before.Value, Create: before.Create, Version: before.Version, Lease: before.Lease}
 		case !before.Tombstone || before.Ended != nil:
-			// The request puts the key twice. This is only a safeguard, because package api/check
-			// has already rejected such requests.
+			// The request puts the key twice. This is only a safeguard, because package
+			// admission/check has already rejected such requests.
 			return rpctypes.ErrGRPCDuplicateKey
 		}
 	}

@@ -3,7 +3,7 @@ package latch
 import (
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // Absorb lets g take over the latches of a request that waits only for g. g must hold its own

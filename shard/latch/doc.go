@@ -35,4 +35,19 @@
 // Each grant asserts that no conflicting latch is held (invariants.go).
 // TestLatchManagerMatchesReferenceModel checks the arrival order and that no request waits without
 // a conflict.
+//
+// # MERGED shard internal latchwait
+//
+// Package latchwait lets a request wait for latches, without a goroutine, until its context ends.
+//
+// A request is used by one goroutine at a time. Once it is queued for a latch, the goroutine that
+// releases the latch continues with it, and may finish the request or move it to the next epoch. A
+// mutex orders that handover. The goroutine that queues the request keeps the mutex until it has
+// stopped using the request. The goroutine that ends the wait takes the mutex first.
+//
+// # MERGED shard internal spanset
+//
+// Package spanset answers containment and overlap queries over many key spans in logarithmic time.
+// Transactions can name tens of thousands of spans, so comparing each key with each span is too
+// slow.
 package latch

@@ -1,6 +1,6 @@
 package latch
 
-import "github.com/kvd-io/kvd/internal/base/invariants"
+import "github.com/kvd-io/kvd/internal/invariants"
 
 // checkGrantLocked asserts that only holder has latches that conflict with those of g, which holder
 // is about to get. holder is g, or the guard that absorbs g. To keep the cost linear, the check

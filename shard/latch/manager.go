@@ -7,9 +7,8 @@ import (
 
 	"github.com/google/btree"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/internal/spanset"
 )
 
 // Latch is one span to be latched, for reading or for writing.
@@ -101,9 +100,9 @@ func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) (status
 	if m.writers.Load() == 0 {
 		return Granted
 	}
-	var wide spanset.SpanSet
+	var wide SpanSet
 	if len(spans) >= wideFrom {
-		wide, spans = spanset.NewSpanSet(slices.Clone(spans)), nil
+		wide, spans = NewSpanSet(slices.Clone(spans)), nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

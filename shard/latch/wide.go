@@ -2,7 +2,6 @@ package latch
 
 import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/internal/spanset"
 )
 
 // wideFrom is the number of latches at which a request counts as wide. The overlapping latches of a
@@ -12,7 +11,7 @@ const wideFrom = 16
 
 // Coverage is the set of keys that a request has latched.
 type Coverage struct {
-	all, written spanset.SpanSet
+	all, written SpanSet
 }
 
 // CoverageOf merges latches. The result aliases their keys.
@@ -24,7 +23,7 @@ func CoverageOf(latches []Latch) Coverage {
 			written = append(written, l.Span)
 		}
 	}
-	return Coverage{all: spanset.NewSpanSet(all), written: spanset.NewSpanSet(written)}
+	return Coverage{all: NewSpanSet(all), written: NewSpanSet(written)}
 }
 
 // Covers reports whether all keys of span are latched.
@@ -54,7 +53,7 @@ func (m *Manager) blockWideLocked(g *Guard, c Coverage) {
 }
 
 // waitWideLocked makes g wait for the guards that hold a write latch on any key of spans.
-func (m *Manager) waitWideLocked(g *Guard, spans spanset.SpanSet) {
+func (m *Manager) waitWideLocked(g *Guard, spans SpanSet) {
 	for i := range spans {
 		m.visitPointsLocked(&spans[i], func(p *point) bool {
 			if p.holder != nil {

@@ -6,8 +6,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/internal/eventlog"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -83,9 +83,9 @@ type Config struct {
 	Fitness Fitness
 	// QueryReplica requests the status of a member's replica of a shard.
 	QueryReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// QuarantineChanged is called when a local replica is found to be corrupt, and again when that replica
-	// has been replaced or removed. The result of [Manager.Quarantined] may then have changed. QuarantineChanged
-	// must not block.
+	// QuarantineChanged is called when a local replica is found to be corrupt, and again when that
+	// replica has been replaced or removed. The result of [Manager.Quarantined] may then have
+	// changed. QuarantineChanged must not block.
 	QuarantineChanged func(shard uint64)
 	// CheckCapacity returns an error if one of the members lacks the capacity for another shard.
 	CheckCapacity func(ctx context.Context, members []uint64) error

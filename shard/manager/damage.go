@@ -11,10 +11,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/monotime"
-	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/eventlog"
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -56,8 +55,8 @@ type repairer struct {
 // damage is the state of a corrupt replica.
 type damage struct {
 	err error
-	// seen is set once this corruption was reported through the callback Config.QuarantineChanged. Only the
-	// manager's main goroutine uses it.
+	// seen is set once this corruption was reported through the callback Config.QuarantineChanged.
+	// Only the manager's main goroutine uses it.
 	seen bool
 	// again is the earliest time for the next attempt to replace the replica, on the monotonic
 	// clock of package monotime.
@@ -83,8 +82,8 @@ const (
 	maxRepairDelay = 10 * time.Minute
 )
 
-// ReportCorruption reports that the store in a directory below Config.Dir is corrupt. It does not block, and
-// may be called with any lock held.
+// ReportCorruption reports that the store in a directory below Config.Dir is corrupt. It does not
+// block, and may be called with any lock held.
 func (m *Manager) ReportCorruption(dir string, err error) {
 	if p, ok := replicaOf(filepath.Base(dir)); ok && m.disk.store(p.shard, p.replica) == dir {
 		m.repairs.reportCorruption(p, err)
@@ -101,8 +100,8 @@ func (m *Manager) CorruptCount() int {
 	return m.repairs.count()
 }
 
-// Quarantined reports whether this member's replica of a shard is corrupt and should not serve reads,
-// because enough other replicas are available to serve in its place.
+// Quarantined reports whether this member's replica of a shard is corrupt and should not serve
+// reads, because enough other replicas are available to serve in its place.
 func (m *Manager) Quarantined(id uint64) bool { return m.Corrupt(id) && m.repairs.replaceable(id) }
 
 func (rp *repairer) reportCorruption(p replicaID, err error) {
@@ -162,13 +161,13 @@ func (rp *repairer) advance(now time.Time) {
 			rp.fencing(p.shard)
 		}
 		leader := rp.overdueLeader(p, d, now)
-		if r != nil && (!leaves(r) || leader != nil) && monotime.MonoOf(now) >= d.again.Load() {
+		if r != nil && (!leaves(r) || leader != nil) && timeutil.MonoOf(now) >= d.again.Load() {
 			rp.runner.background(p.shard, func(ctx context.Context) {
 				if leader != nil {
 					rp.stepDown(ctx, leader, d)
 				}
 				rp.replace(ctx, p, d)
-				d.again.Store(monotime.MonoAfter(repairPause))
+				d.again.Store(timeutil.MonoAfter(repairPause))
 			})
 		}
 		return true
@@ -267,7 +266,7 @@ func (rp *repairer) waitsFor(id uint64, now time.Time) time.Duration {
 	if r.n == 0 {
 		return 0
 	}
-	return r.last.Add(backoff.BackoffDelay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
+	return r.last.Add(timeutil.BackoffDelay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
 }
 
 // forget drops the state of shards that no longer exist.

@@ -10,9 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/internal/eventlog"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -107,7 +106,7 @@ const firstSequencerTimeout = 300 * time.Millisecond
 func (m *Manager) firstCandidate(ctx context.Context, d *kvdpb.Descriptor) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(firstSequencerTimeout))
 	defer cancel()
-	for delay := backoff.NewBackoff(time.Millisecond, firstSequencerTimeout/16); len(d.Initial) > 1 && m.placement.Sequencer() == 0; {
+	for delay := timeutil.NewBackoff(time.Millisecond, firstSequencerTimeout/16); len(d.Initial) > 1 && m.placement.Sequencer() == 0; {
 		if !delay.Wait(ctx) {
 			break
 		}
@@ -165,7 +164,7 @@ const (
 // one replica.
 type failedHandOver struct {
 	to    uint64
-	delay backoff.Backoff
+	delay timeutil.Backoff
 	again time.Time
 }
 
@@ -190,7 +189,7 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 			}
 			f := &r.failed
 			if f.to != to.Replica {
-				*f = failedHandOver{to: to.Replica, delay: backoff.NewBackoff(handOverFirst, maxHandOverDelay)}
+				*f = failedHandOver{to: to.Replica, delay: timeutil.NewBackoff(handOverFirst, maxHandOverDelay)}
 			}
 			f.again = time.Now().Add(f.delay.Next())
 		})

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/diskutil"
 )
 
 // disk is the directory of a member's replicas. It has one store per replica, and marker files that
@@ -32,7 +32,7 @@ func openDisk(dir string) (*disk, error) {
 	}
 	// Also sync the parent directory. Otherwise a crash could lose the directory entry of dir, and
 	// with it all stores. If the shards belong to a tenant, no other code syncs that directory.
-	return d, errors.Join(durable.SyncDir(dir), durable.SyncDir(filepath.Dir(dir)))
+	return d, errors.Join(diskutil.SyncDir(dir), diskutil.SyncDir(filepath.Dir(dir)))
 }
 
 func (d *disk) marks() string { return filepath.Join(d.dir, "marks") }
@@ -104,7 +104,7 @@ func (d *disk) removeStore(shard, replica uint64) error {
 	if err := os.RemoveAll(d.store(shard, replica)); err != nil {
 		return fmt.Errorf("remove the store of replica %d of shard %d: %w", replica, shard, err)
 	}
-	return durable.SyncDir(d.dir)
+	return diskutil.SyncDir(d.dir)
 }
 
 func (d *disk) hasStore(shard, replica uint64) (bool, error) {
@@ -121,7 +121,7 @@ func (d *disk) makeStore(shard, replica uint64) error {
 	if err := os.MkdirAll(d.store(shard, replica), 0o700); err != nil {
 		return fmt.Errorf("create directory of replica %d of shard %d: %w", replica, shard, err)
 	}
-	return durable.SyncDir(d.dir)
+	return diskutil.SyncDir(d.dir)
 }
 
 func (d *disk) mark(shard, replica uint64, what string) string {
@@ -133,7 +133,7 @@ func (d *disk) marked(shard, replica uint64, what string) (bool, error) {
 }
 
 func (d *disk) setMark(shard, replica uint64, what string) error {
-	if err := durable.WriteAtomically(d.mark(shard, replica, what), nil); err != nil {
+	if err := diskutil.WriteAtomically(d.mark(shard, replica, what), nil); err != nil {
 		return fmt.Errorf("mark replica %d of shard %d as %s: %w", replica, shard, what, err)
 	}
 	return nil

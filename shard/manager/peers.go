@@ -4,14 +4,14 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
 
 const (
-	// queryTimeout is how long a replica may take to reach the owner's applied index. After that, the
-	// owner asks again with a newer index.
+	// queryTimeout is how long a replica may take to reach the owner's applied index. After that,
+	// the owner asks again with a newer index.
 	queryTimeout    = 2 * time.Second
 	queryRetryFirst = time.Millisecond
 	queryRetryMax   = 20 * time.Millisecond
@@ -35,7 +35,7 @@ func (p peers) query(ctx context.Context, owner *shard.Replica, r *kvdpb.Replica
 
 // reaches waits until a replica has applied a raft index.
 func (p peers) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) progress {
-	delay := backoff.NewBackoff(queryRetryFirst, queryRetryMax)
+	delay := timeutil.NewBackoff(queryRetryFirst, queryRetryMax)
 	for {
 		status, err := p.status(ctx, r.Member, id)
 		switch {
@@ -56,7 +56,7 @@ func (p peers) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index u
 
 // applies waits until a replica reaches an index or ctx ends, and returns its applied index.
 func (p peers) applies(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) (applied uint64) {
-	delay := backoff.NewBackoff(queryRetryFirst, queryRetryMax)
+	delay := timeutil.NewBackoff(queryRetryFirst, queryRetryMax)
 	for {
 		status, err := p.status(ctx, r.Member, id)
 		if err != nil || status.GetReplica() != r.Replica {

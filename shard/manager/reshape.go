@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -262,8 +262,8 @@ func (m *Manager) change(
 	return fmt.Errorf("unknown change %q", step.change)
 }
 
-// canRemove returns an error unless the given replica (out) can be removed safely. A majority of the
-// remaining voters must have reached the owner's applied index, and be on members for which the
+// canRemove returns an error unless the given replica (out) can be removed safely. A majority of
+// the remaining voters must have reached the owner's applied index, and be on members for which the
 // function sound returns true.
 func (m *Manager) canRemove(
 	ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool,

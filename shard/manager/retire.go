@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/disk/scratch"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -28,7 +28,7 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 		return err
 	}
 	marking := m.disk.setMark(a.shard, a.replica, markRemoved)
-	if marking != nil && !scratch.IsDiskFull(marking) {
+	if marking != nil && !diskutil.IsDiskFull(marking) {
 		return marking
 	}
 	m.mu.Lock()

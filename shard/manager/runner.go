@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -49,7 +49,7 @@ func (r *runner) wake() {
 }
 
 // wakeMain wakes only the main goroutine. It takes no lock.
-func (r *runner) wakeMain() { notify.Wake(r.reconcile) }
+func (r *runner) wakeMain() { syncutil.Wake(r.reconcile) }
 
 // next returns a channel that is closed at the next call of wake, and at the latest after
 // pollInterval. Call it before reading the state that you wait for.

@@ -161,8 +161,8 @@ func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 	})
 }
 
-// Once SkipsWait is true, it stays true until the next claim. A member may therefore propose Serving
-// together with its claim.
+// Once SkipsWait is true, it stays true until the next claim. A member may therefore propose
+// Serving together with its claim.
 func TestSkippingReadLeaseWaitStaysAllowedUntilOwnerChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s State

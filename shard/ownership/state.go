@@ -133,9 +133,9 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 	return None, prev.IsOwner(c.GetMember(), c.GetReplica(), c.GetIncarnation())
 }
 
-// SkipsWait reports whether member can claim the next epoch without waiting for read leases to expire.
-// That is always true if there was no previous owner. Otherwise the previous owner must have
-// started serving, which proves that all leases before its own have expired. One of these
+// SkipsWait reports whether member can claim the next epoch without waiting for read leases to
+// expire. That is always true if there was no previous owner. Otherwise the previous owner must
+// have started serving, which proves that all leases before its own have expired. One of these
 // conditions must then rule out the previous owner's own lease:
 //   - The previous owner has released the shard, which ends its lease.
 //   - The previous owner was the same member. An earlier run of the process is gone, and the

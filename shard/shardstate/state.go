@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -167,17 +167,17 @@ func (s *State) raise(level uint32) { s.level = max(s.level, version.Level(level
 // would.
 func Understood(c *kvdpb.ShardCommand) error {
 	if c.GetCommand() == nil {
-		return &protocheck.UnknownFieldError{What: "a command of the shard"}
+		return &protoutil.UnknownFieldError{What: "a command of the shard"}
 	}
 	if max(c.GetClaim().GetLevel(), c.GetRaise().GetLevel()) > uint32(version.Newest) {
-		return &protocheck.UnknownFieldError{What: "the shard's log"}
+		return &protoutil.UnknownFieldError{What: "the shard's log"}
 	}
-	return protocheck.CheckKnownFields(c)
+	return protoutil.CheckKnownFields(c)
 }
 
 func understoodState(s *kvdpb.ShardState) error {
 	if s.GetLevel() > uint32(version.Newest) {
-		return &protocheck.UnknownFieldError{What: "the shard's state"}
+		return &protoutil.UnknownFieldError{What: "the shard's state"}
 	}
-	return protocheck.CheckKnownFields(s)
+	return protoutil.CheckKnownFields(s)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -48,7 +48,7 @@ func TestCheckReportsObstaclesWhileEtcdRuns(t *testing.T) {
 		require.Error(t, err)
 		require.Contains(t, out, "etcd is running")
 
-		learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.LoopbackAddress(t)}))(t).Member.ID
+		learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + testutil.LoopbackAddress(t)}))(t).Member.ID
 		c.requireCheck(fmt.Sprintf("member %x is a learner", learner))
 		must(cli.MemberRemove(ctx, learner))(t)
 		c.requireCheck("")
@@ -63,7 +63,7 @@ func TestCheckReportsObstaclesWhileEtcdRuns(t *testing.T) {
 		c.requireCheck("")
 		require.Contains(t, must(c.kvd("check"))(t), "NOSPACE alarm is active")
 
-		unstarted := must(cli.MemberAdd(ctx, []string{"http://" + loopback.LoopbackAddress(t)}))(t).Member.ID
+		unstarted := must(cli.MemberAdd(ctx, []string{"http://" + testutil.LoopbackAddress(t)}))(t).Member.ID
 		c.requireCheck(fmt.Sprintf("member %x has never started", unstarted))
 		c.signal(syscall.SIGKILL, c.members...)
 		c.requireRefusal("has never started")
@@ -113,10 +113,10 @@ func TestCheckIgnoresRejectedLearner(t *testing.T) {
 	t.Parallel()
 	c := startEtcd(t, "3.4", layout{members: 1, flags: []string{"--strict-reconfig-check=false"}})
 	ctx, cli := testcluster.Context(t), c.client("")
-	learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.LoopbackAddress(t)}))(t).Member.ID
+	learner := must(cli.MemberAddAsLearner(ctx, []string{"http://" + testutil.LoopbackAddress(t)}))(t).Member.ID
 	// etcd 3.4 can drop a membership change that directly follows another.
 	must(cli.Put(ctx, "key", ""))(t)
-	_, err := cli.MemberAddAsLearner(ctx, []string{"http://" + loopback.LoopbackAddress(t)})
+	_, err := cli.MemberAddAsLearner(ctx, []string{"http://" + testutil.LoopbackAddress(t)})
 	require.ErrorContains(t, err, "too many learner")
 	must(cli.Put(ctx, "key", ""))(t)
 	must(cli.MemberRemove(ctx, learner))(t)

@@ -18,9 +18,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir"
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/feature/adopt/etcddir"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -70,7 +69,7 @@ func startEtcd(t *testing.T, release string, l layout) *cluster {
 	}
 	var initial []string
 	for i := range l.members {
-		m := &member{name: fmt.Sprint("m", i), dir: t.TempDir(), clientURL: scheme + loopback.LoopbackAddress(t), peerURL: scheme + loopback.LoopbackAddress(t)}
+		m := &member{name: fmt.Sprint("m", i), dir: t.TempDir(), clientURL: scheme + testutil.LoopbackAddress(t), peerURL: scheme + testutil.LoopbackAddress(t)}
 		c.members, initial = append(c.members, m), append(initial, m.name+"="+m.peerURL)
 	}
 	c.flags = slices.Concat(c.flags, []string{"--initial-cluster=" + strings.Join(initial, ","), "--bcrypt-cost=4"})
@@ -92,7 +91,7 @@ func startEtcd(t *testing.T, release string, l layout) *cluster {
 }
 
 func (c *cluster) enableTLS() {
-	ca := testcert.NewCA(c, "ca")
+	ca := testutil.NewCA(c, "ca")
 	cert := ca.Issue(c, "root", "127.0.0.1")
 	dir := c.TempDir()
 	info := transport.TLSInfo{TrustedCAFile: filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "m.crt"), KeyFile: filepath.Join(dir, "m.key")}

@@ -22,7 +22,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir"
+	"github.com/kvd-io/kvd/feature/adopt/etcddir"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 

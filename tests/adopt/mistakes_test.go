@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir"
+	"github.com/kvd-io/kvd/feature/adopt/etcddir"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 

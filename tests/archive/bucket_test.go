@@ -10,8 +10,8 @@ import (
 	testify "github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/backup/archive/store/storetest"
+	"github.com/kvd-io/kvd/feature/archive/store"
+	"github.com/kvd-io/kvd/feature/archive/storetest"
 )
 
 type assert = testify.CollectT

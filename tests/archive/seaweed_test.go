@@ -16,8 +16,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/config/backuptarget"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -47,7 +47,7 @@ func startSeaweed(t *testing.T) *seaweed {
 	}
 	w := &seaweed{binary: binary, dir: t.TempDir()}
 	for range 8 {
-		port, err := loopback.ReservePort()
+		port, err := testutil.ReservePort()
 		require.NoError(t, err)
 		t.Cleanup(port.Release)
 		w.ports = append(w.ports, strconv.Itoa(port.Number))
@@ -104,6 +104,6 @@ func (w *seaweed) stop() {
 }
 
 // place returns the backup target for a prefix in the test bucket.
-func (w *seaweed) place(prefix string) target.Target {
-	return target.Target{Bucket: bucketName, Prefix: prefix, Region: region, Endpoint: (&url.URL{Scheme: "http", Host: "127.0.0.1:" + w.ports[0]}).String()}
+func (w *seaweed) place(prefix string) backuptarget.Target {
+	return backuptarget.Target{Bucket: bucketName, Prefix: prefix, Region: region, Endpoint: (&url.URL{Scheme: "http", Host: "127.0.0.1:" + w.ports[0]}).String()}
 }

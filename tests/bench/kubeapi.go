@@ -19,8 +19,8 @@ const (
 	apiServers = 3
 	// pageKeys is the page size, in objects, with which an API server lists a kind.
 	pageKeys = 500
-	// progressRequestInterval is the interval between an API server's watch progress requests. Each request goes
-	// to the watch of the next kind of object.
+	// progressRequestInterval is the interval between an API server's watch progress requests. Each
+	// request goes to the watch of the next kind of object.
 	progressRequestInterval = 100 * time.Millisecond
 )
 

@@ -20,10 +20,10 @@ Duration: 2s, Total samples = 730ms (36.48%)
              runtime.mcall
 -----------+-------------------------------------------------------
       10ms   github.com/kvd-io/kvd/placement/sequencer.(*Sequencer).Ask
-             github.com/kvd-io/kvd/shard/internal/pipeline.(*GroupCommitter).ask
-             github.com/kvd-io/kvd/shard/internal/pipeline.(*GroupCommitter).run
+             github.com/kvd-io/kvd/shard/pipeline.(*GroupCommitter).ask
+             github.com/kvd-io/kvd/shard/pipeline.(*GroupCommitter).run
 -----------+-------------------------------------------------------
-      20ms   github.com/kvd-io/kvd/shard/internal/pipeline.(*GroupCommitter).run
+      20ms   github.com/kvd-io/kvd/shard/pipeline.(*GroupCommitter).run
 -----------+-------------------------------------------------------
 `))
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
 // step is one entry in the sequence of faults that a round injects (its plan).

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -56,7 +56,7 @@ func startNginx(t *testing.T, server, member string) string {
 		nginx, err = exec.LookPath("/usr/sbin/nginx")
 	}
 	require.NoError(t, err, "nginx is missing: see tests/README.md")
-	dir, address := t.TempDir(), loopback.LoopbackAddress(t)
+	dir, address := t.TempDir(), testutil.LoopbackAddress(t)
 	config := filepath.Join(dir, "nginx.conf")
 	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, fmt.Sprintf(server, address, member)), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 // readyText is what a member logs once it serves clients; etcd's own suites wait for the same text.
@@ -40,7 +40,7 @@ type Member struct {
 	Dir, DataDir, LogPath string
 
 	cluster         *Cluster
-	ports           []*loopback.Port
+	ports           []*testutil.Port
 	firstTenantPort int
 	listenPeer      string // PeerURL, or the real listener behind the proxy at PeerURL
 	// launcher is the command that starts the binary on the member's Machine, if it has one.
@@ -362,7 +362,7 @@ func (m *Member) LogTail(limit int64) string { return tail(m.LogPath, limit) }
 func newMember(c *Cluster, index int) (*Member, error) {
 	m := &Member{Index: index, Name: fmt.Sprintf("m%d", index+1), cluster: c}
 	for range 3 {
-		p, err := loopback.ReservePort()
+		p, err := testutil.ReservePort()
 		if err != nil {
 			m.releasePorts()
 			return nil, err

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 // TenantDomain is the value for --tenant-domain. It is never resolved through DNS.
@@ -22,7 +22,7 @@ func (m *Member) reserveTenantPorts() error {
 	if n == 0 {
 		return nil
 	}
-	ports, err := loopback.ReservePorts(n)
+	ports, err := testutil.ReservePorts(n)
 	if err == nil {
 		m.ports, m.firstTenantPort = append(m.ports, ports...), ports[0].Number
 	}

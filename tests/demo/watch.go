@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 // seen is a watch event, reduced to its revision and the number of the put that caused it.
@@ -100,7 +100,7 @@ func (f *follower) record(ev *clientv3.Event, from int64) error {
 }
 
 func (f *follower) signal() {
-	notify.Wake(f.advanced)
+	syncutil.Wake(f.advanced)
 }
 
 // position returns the revision of the last event, the number of events, and the watch's error.

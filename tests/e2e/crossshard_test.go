@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/testutil/testseed"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -132,7 +132,7 @@ func bankKey(i int) string { return fmt.Sprintf("bank/%02d", i) }
 // the same in every read, in every watch response and at the end, and no request may hang.
 func TestCrossShardBankTransfersPreserveTotalUnderFaults(t *testing.T) {
 	onlyKvd(t)
-	seed := testseed.NewSeed(t)
+	seed := testutil.NewSeed(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: true}
 	for i := range bankAccounts {

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -291,7 +291,7 @@ func TestHTTPAndMetricsCanListenOnSeparatePorts(t *testing.T) {
 	m := c.Members[0]
 	var urls []string
 	for range 2 {
-		urls = append(urls, "http://"+loopback.LoopbackAddress(t))
+		urls = append(urls, "http://"+testutil.LoopbackAddress(t))
 	}
 	socket := filepath.Join(t.TempDir(), "client.sock")
 	m.SetArgs("--listen-client-http-urls="+urls[0], "--listen-metrics-urls="+urls[1],

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/testutil/testseed"
+	"github.com/kvd-io/kvd/internal/testutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -95,7 +95,7 @@ func TestLinearizabilityModelRejectsStaleReadsAndLostSwaps(t *testing.T) {
 // linearizable history per key while members are killed, paused and restarted, and shards are
 // split. The seed repeats a run's requests and faults, but not its timing.
 func TestRequestsAreLinearizableUnderFaultsAndSplits(t *testing.T) {
-	seed := testseed.NewSeed(t)
+	seed := testutil.NewSeed(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: binaries.kvd}
 	var pinned []*clientv3.Client

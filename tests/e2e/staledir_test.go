@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -41,7 +41,7 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	t.Run("Twin", func(t *testing.T) {
 		args := append(m.Args(), "--data-dir="+twin)
 		for _, flag := range []string{"peer", "client"} {
-			port, err := loopback.ReservePort()
+			port, err := testutil.ReservePort()
 			must(t, "reserve a port", err)
 			defer port.Release()
 			args = append(args, fmt.Sprintf("--listen-%s-urls=http://127.0.0.1:%d", flag, port.Number))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -39,7 +39,7 @@ func localCluster(t *testing.T, programs string) (sh *shell, replacements []stri
 	sh = newShell(t, programs)
 	for _, port := range []string{"2379", "2380"} {
 		for i := 1; i <= 3; i++ {
-			address := loopback.LoopbackAddress(t)
+			address := testutil.LoopbackAddress(t)
 			sh.exports += fmt.Sprintf("address%s[%d]=%s\n", port, i, address)
 			replacements = append(replacements, fmt.Sprintf("127.0.0.1:%d%s", i, port), address)
 		}
@@ -86,7 +86,7 @@ func openClusterGuides(t *testing.T, programs string) {
 		require.Equal(t, "bar\n", sh.run(t, "kvctl get foo --print-value-only"))
 		require.Len(t, listShards(t, sh), 2)
 	})
-	peer, client := loopback.LoopbackAddress(t), loopback.LoopbackAddress(t)
+	peer, client := testutil.LoopbackAddress(t), testutil.LoopbackAddress(t)
 	openGuide(t, "members.md", sh, []string{
 		"m1:2380", local("127.0.0.1:12380"), "m2:2380", local("127.0.0.1:22380"),
 		"0.0.0.0:2380", peer, "m4:2380", peer, "0.0.0.0:2379", client, "m4:2379", client,
@@ -220,12 +220,12 @@ func topologyGuides(t *testing.T, programs string) {
 }
 
 // migrationGuides runs the migration guide with kvd as both source and target. The tests in
-// internal/feature/migrate/client/e2e cover stock etcd as the source.
+// tests/migrate cover stock etcd as the source.
 func migrationGuides(t *testing.T, programs string) {
 	source, old := migrationSource(t, programs)
 	p := securedCluster(t, programs, "m1")
 	sh := p.sh
-	from, to, proxy := source.Members[0].Address, "https://"+p.address("m1"), loopback.LoopbackAddress(t)
+	from, to, proxy := source.Members[0].Address, "https://"+p.address("m1"), testutil.LoopbackAddress(t)
 	addresses := []string{"10.0.0.1:2379", from, "export KVCTL_ENDPOINTS=http://10.0.1.1:2379", "kvctl context use prod"}
 	old.run(t, "kvctl put /app/hello world && kvctl lease grant 3600") // the rollback has to renew the lease
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -72,7 +72,7 @@ func (p *prepared) awaitNewestLevel(t *testing.T) {
 
 // reserve chooses a member's ports, and returns its argument for `kvctl cert`.
 func (p *prepared) reserve(t *testing.T, name string) string {
-	ports, err := loopback.ReservePorts(2 + tenantPorts)
+	ports, err := testutil.ReservePorts(2 + tenantPorts)
 	require.NoError(t, err)
 	for _, port := range ports {
 		t.Cleanup(port.Release)

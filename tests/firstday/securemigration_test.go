@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 // A migration must work although the root user of a cluster from `kvctl cert init` has no password
@@ -16,10 +16,10 @@ func TestMigrationWorksWhenTargetRootUserHasNoPassword(t *testing.T) {
 		t.Skip("starts two members")
 	}
 	t.Parallel()
-	p, source := prepare(t, install(t), "m1"), loopback.LoopbackAddress(t)
+	p, source := prepare(t, install(t), "m1"), testutil.LoopbackAddress(t)
 	sh := p.sh
 	old := sh.start(t, fmt.Sprintf("echo secret >root; exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
-		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", source, loopback.LoopbackAddress(t)))
+		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", source, testutil.LoopbackAddress(t)))
 	p.serve(t, "", "m1")
 	old.await(t, "ready to serve client requests", 1)
 	sh.run(t, "kvctl --endpoints "+source+" --user root:secret put k v")

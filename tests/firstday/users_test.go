@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 )
 
 // TestAuthApplyCreatesAndUpdatesUsersFromFile runs a member and kvctl as the Helm chart does with
@@ -16,11 +16,11 @@ func TestAuthApplyCreatesAndUpdatesUsersFromFile(t *testing.T) {
 		t.Skip("starts a member")
 	}
 	t.Parallel()
-	client := loopback.LoopbackAddress(t)
+	client := testutil.LoopbackAddress(t)
 	sh := newShell(t, install(t), "ETCDCTL_ENDPOINTS="+client, "ETCDCTL_USER=root", "ETCDCTL_PASSWORD_FILE=root")
 	sh.run(t, "echo secret >root; echo first >app")
 	member := sh.start(t, fmt.Sprintf("exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
-		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", client, loopback.LoopbackAddress(t)),
+		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", client, testutil.LoopbackAddress(t)),
 	)
 	member.await(t, "ready to serve client requests", 1)
 	apply := func(users string) string {

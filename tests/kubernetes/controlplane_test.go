@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"k8s.io/apiserver/pkg/storage/storagebackend"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -52,7 +52,7 @@ func initControlPlane(t *testing.T) *controlPlane {
 func (p *controlPlane) configure(m *cluster.Member, state string) {
 	flags := []string{
 		"--initial-cluster=" + testcluster.InitialCluster(p.Members...), "--initial-cluster-state=" + state,
-		"--listen-metrics-urls=http://" + loopback.LoopbackAddress(p.t),
+		"--listen-metrics-urls=http://" + testutil.LoopbackAddress(p.t),
 	}
 	pki := p.t.TempDir()
 	for name, prefix := range map[string]string{"server": "--", "peer": "--peer-"} {

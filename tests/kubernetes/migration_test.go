@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -36,7 +36,7 @@ func newMove(ctx context.Context, t *testing.T) *move {
 	next := testcluster.Start(t, cluster.Options{})
 	require.NoError(t, next.Members[0].WaitLog(ctx, "level has risen"))
 	m.sides = []string{"--from", old.Endpoints()[0], "--endpoints", next.Endpoints()[0]}
-	m.URL = "http://" + loopback.LoopbackAddress(t)
+	m.URL = "http://" + testutil.LoopbackAddress(t)
 	between, err := cluster.StartProcess(cluster.ProcessOptions{
 		Path: kvd, Args: []string{"proxy", "--from", old.Endpoints()[0], "--to", next.Endpoints()[0], "--listen-client-urls", m.URL},
 	})

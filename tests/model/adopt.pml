@@ -1,4 +1,4 @@
-/* The conversion of an etcd cluster in place (internal/feature/adopt/decide.go).
+/* The conversion of an etcd cluster in place (feature/adopt/plan/decide.go).
  *
  * Three members run etcd, the conversion or kvd. A quorum that runs etcd acknowledges writes, and
  * the third member may miss them. A converting member reads the others' reports one at a time, so

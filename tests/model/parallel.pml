@@ -1,4 +1,4 @@
-/* Atomicity of a parallel commit across owners (internal/store/coordinator): one group over two
+/* Atomicity of a parallel commit across owners (router/coordinator): one group over two
  * shards. Rule numbers refer to the section "Safety" of that package's comment. parallel_order.pml
  * covers revisions and reads, and parallel_wait.pml covers deadlocks.
  *

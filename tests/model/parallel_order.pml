@@ -1,4 +1,4 @@
-/* Revisions and reads in one shard of a parallel commit (internal/store/coordinator). Rule numbers
+/* Revisions and reads in one shard of a parallel commit (router/coordinator). Rule numbers
  * refer to the section "Safety" of that package's comment. The model relies on parallel.pml for
  * the outcome, and reduces the other shards to one vote.
  *

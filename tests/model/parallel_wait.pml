@@ -1,4 +1,4 @@
-/* Freedom from deadlock in the parallel commit (section "Progress" of internal/store/coordinator).
+/* Freedom from deadlock in the parallel commit (section "Progress" of router/coordinator).
  *
  * Three transactions use the same two shards. Transactions 0 and 1 begin as groups of different
  * coordinators. Transaction 2 latches in key order and then joins a group of coordinator 0. A

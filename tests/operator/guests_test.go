@@ -87,7 +87,8 @@ func (g *game) accompany(t *tenant, seed uint64) error {
 	return err
 }
 
-// hasTenantMember returns an error unless a host has, and will keep, a member of the tenant with that port.
+// hasTenantMember returns an error unless a host has, and will keep, a member of the tenant with
+// that port.
 func (g *game) hasTenantMember(ctx context.Context, place uint32, host string) error {
 	list, err := kvdpb.NewTenantAdminClient(g.conns[0].ActiveConnection()).List(ctx, &kvdpb.TenantListRequest{})
 	for _, s := range list.GetTenants() {

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/traffic"
@@ -84,7 +84,7 @@ type memberRecord struct {
 	wiped bool
 	// args are the member's clustering flags, and ports are its tenant ports.
 	args  []string
-	ports []*loopback.Port
+	ports []*testutil.Port
 }
 
 func name(seed uint64) string { return fmt.Sprint("Seed", seed) }
@@ -219,7 +219,7 @@ func (g *game) lay() error {
 		}
 	}
 	for i, m := range c.Members {
-		ports, err := loopback.ReservePorts(maxTenants)
+		ports, err := testutil.ReservePorts(maxTenants)
 		if err != nil {
 			return err
 		}

@@ -86,7 +86,7 @@ func routesToTry(t *testing.T) []string {
 	literal := regexp.MustCompile(`"(/[a-z][a-z0-9/_-]*)"`)
 	etcd := golist(t, "-f", "{{.Dir}}", "go.etcd.io/etcd/api/v3/etcdserverpb/gw", "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw",
 		"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw")
-	own := []string{filepath.Join(top, "api"), filepath.Join(top, "internal/feature")}
+	own := []string{filepath.Join(top, "api"), filepath.Join(top, "feature")}
 	for _, dir := range append(etcd, own...) {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {

@@ -10,14 +10,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/store/capacity"
-	"github.com/kvd-io/kvd/internal/store/replication"
-	"github.com/kvd-io/kvd/internal/store/scheduler"
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/clustertest"
-	"github.com/kvd-io/kvd/placement/seating"
+	"github.com/kvd-io/kvd/placement/scheduler"
+	"github.com/kvd-io/kvd/placement/scheduler/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -57,7 +55,7 @@ type diskCluster struct {
 func newDiskCluster(t *testing.T, rng *rand.Rand, replicas int, machines []machine) *diskCluster {
 	c := &diskCluster{t: t, rng: rng, state: clusterstate.NewState(), scheduler: scheduler.New(), replicas: replicas, machines: machines,
 		shardBytes: map[uint64]int64{clusterstate.FirstShard: 0}, tenantBytes: map[uint32]int64{}}
-	entry := clustertest.InitCluster(t, clusterstate.FirstShards, len(machines))
+	entry := testutil.InitCluster(t, clusterstate.FirstShards, len(machines))
 	for i, m := range entry.Members {
 		m.Zone = machines[i].zone
 	}
@@ -102,9 +100,9 @@ func (c *diskCluster) measure() *replication.Space {
 	return s
 }
 
-func (c *diskCluster) capacity() *capacity.Capacity {
+func (c *diskCluster) capacity() *replication.Capacity {
 	v := c.view()
-	return capacity.NewCapacity(capacity.Layout{Members: v.Members, Shards: v.Map.Live(), Tenants: c.tenants, Replicas: c.replicas}, c.measure())
+	return replication.NewCapacity(replication.Layout{Members: v.Members, Shards: v.Map.Live(), Tenants: c.tenants, Replicas: c.replicas}, c.measure())
 }
 
 // full reports whether any member has run out of space.
@@ -177,7 +175,7 @@ func (c *diskCluster) load(v *clusterstate.View) *scheduler.Load {
 	for _, m := range c.machines {
 		sizes = append(sizes, m.size())
 	}
-	o.Settings.MaxBytes = capacity.ShardLimit(sizes, c.replicas)
+	o.Settings.MaxBytes = replication.ShardLimit(sizes, c.replicas)
 	for _, d := range v.Map.Live() {
 		o.Shards = append(o.Shards, balance.Shard{ID: d.Shard, Owner: 1, Busy: d.Changing() != nil, TotalBytes: c.shardBytes[d.Shard], Middle: []byte{}})
 	}
@@ -196,12 +194,12 @@ func (c *diskCluster) split(d *kvdpb.Descriptor) {
 	c.shardBytes[d.Shard] -= c.shardBytes[child.Shard]
 }
 
-func (c *diskCluster) tenantPlan() *seating.TenantPlan {
-	var hosts []seating.Host
+func (c *diskCluster) tenantPlan() *scheduler.TenantPlan {
+	var hosts []scheduler.Host
 	for i, m := range c.machines {
-		hosts = append(hosts, seating.Host{ID: uint64(i + 1), Zone: m.zone, Alive: true})
+		hosts = append(hosts, scheduler.Host{ID: uint64(i + 1), Zone: m.zone, Alive: true})
 	}
-	plan := seating.NewTenantPlan(hosts, c.tenants)
+	plan := scheduler.NewTenantPlan(hosts, c.tenants)
 	plan.Capacity = c.capacity()
 	return plan
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/kvd-io/kvd/placement/balance"
+	"github.com/kvd-io/kvd/placement/scheduler/balance"
 )
 
 // idleCPU is the CPU utilization of an idle member.

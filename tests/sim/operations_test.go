@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/store/replication"
-	"github.com/kvd-io/kvd/internal/store/scheduler"
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/placement/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

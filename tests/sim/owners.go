@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduler/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

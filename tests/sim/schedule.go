@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/store/scheduler"
+	"github.com/kvd-io/kvd/placement/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/seating"
+	"github.com/kvd-io/kvd/placement/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -20,7 +20,7 @@ var tenantCount = flag.Int("tenants", 500, "how many tenants there are; make tes
 // decisions, and the tenants' membership changes are simulated.
 type tenantCluster struct {
 	rng     *rand.Rand
-	hosts   []seating.Host
+	hosts   []scheduler.Host
 	tenants []*kvdpb.Tenant
 	moves   int
 }
@@ -30,7 +30,7 @@ type tenantCluster struct {
 func (s *tenantCluster) settle(t *testing.T) {
 	for round, busy := 0, true; busy; round++ {
 		require.Less(t, round, 2000, "it does not come to rest")
-		next := seating.NewTenantPlan(s.hosts, s.tenants).Decide(true)
+		next := scheduler.NewTenantPlan(s.hosts, s.tenants).Decide(true)
 		busy = len(next) > 0
 		for _, one := range next {
 			s.tenants[one.Number-1] = one
@@ -62,7 +62,7 @@ func (s *tenantCluster) step(t *testing.T, one *kvdpb.Tenant) bool {
 				staying++
 			}
 		}
-		if tenantMembers > seating.DefaultTenantMembers+1 || staying < seating.DefaultTenantMembers-1 {
+		if tenantMembers > scheduler.DefaultTenantMembers+1 || staying < scheduler.DefaultTenantMembers-1 {
 			t.Fatalf("tenant %d has the seats %v", one.Number, one.Seats)
 		}
 		return true
@@ -83,7 +83,7 @@ func (s *tenantCluster) check(t *testing.T) {
 			in[zones[tenantMember.Host]] = true
 			load[tenantMember.Host]++
 		}
-		if len(in) != seating.DefaultTenantMembers || in[""] {
+		if len(in) != scheduler.DefaultTenantMembers || in[""] {
 			t.Fatalf("tenant %d lies in the zones %v", one.Number, in)
 		}
 	}
@@ -97,23 +97,24 @@ func (s *tenantCluster) check(t *testing.T) {
 	}
 }
 
-// TestTenantMembersSurviveReplacingAllHosts replaces 12 hosts in three zones one at a time, and checks the
-// placement of the tenant members (seats). Every second host fails before its replacement joins.
+// TestTenantMembersSurviveReplacingAllHosts replaces 12 hosts in three zones one at a time, and
+// checks the placement of the tenant members (seats). Every second host fails before its
+// replacement joins.
 func TestTenantMembersSurviveReplacingAllHosts(t *testing.T) {
 	const hosts = 12
 	tenants := *tenantCount
 	s := &tenantCluster{rng: rand.New(rand.NewPCG(1, 1))}
 	for i := range hosts {
-		s.hosts = append(s.hosts, seating.Host{ID: uint64(i) + 1, Zone: fmt.Sprint("z", i%3), Alive: true})
+		s.hosts = append(s.hosts, scheduler.Host{ID: uint64(i) + 1, Zone: fmt.Sprint("z", i%3), Alive: true})
 	}
-	founding := seating.NewTenantPlan(s.hosts, nil)
+	founding := scheduler.NewTenantPlan(s.hosts, nil)
 	for number := range uint32(tenants) {
 		s.tenants = append(s.tenants, &kvdpb.Tenant{Number: number + 1, ClusterId: 1, Seats: founding.InitialMembers(number+1, true)})
 	}
 	s.settle(t)
 	require.Zero(t, s.moves, "they begin where they belong")
 	for i := range hosts {
-		successor := seating.Host{ID: uint64(hosts+i) + 1, Zone: s.hosts[i].Zone, Alive: true}
+		successor := scheduler.Host{ID: uint64(hosts+i) + 1, Zone: s.hosts[i].Zone, Alive: true}
 		if i%2 == 1 {
 			s.hosts[i].Alive, s.hosts[i].Lost = false, true
 			s.settle(t)
@@ -122,6 +123,6 @@ func TestTenantMembersSurviveReplacingAllHosts(t *testing.T) {
 		s.settle(t)
 		s.check(t)
 	}
-	t.Logf("%d moves for %d seats", s.moves, tenants*seating.DefaultTenantMembers)
-	require.LessOrEqual(t, s.moves, 2*tenants*seating.DefaultTenantMembers)
+	t.Logf("%d moves for %d seats", s.moves, tenants*scheduler.DefaultTenantMembers)
+	require.LessOrEqual(t, s.moves, 2*tenants*scheduler.DefaultTenantMembers)
 }

@@ -18,8 +18,8 @@ type fault struct {
 	// inject applies the fault to the victim. A fault that affects a single link uses the link
 	// between victim and peer.
 	inject func(r *round, victim, peer *member)
-	// leavesServing reports whether member m is unaffected by the fault, and so must keep serving while
-	// this is the only active fault. The field is nil if the fault gives no such guarantee.
+	// leavesServing reports whether member m is unaffected by the fault, and so must keep serving
+	// while this is the only active fault. The field is nil if the fault gives no such guarantee.
 	leavesServing func(m, victim *member) bool
 }
 

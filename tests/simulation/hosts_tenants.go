@@ -46,8 +46,8 @@ func (r *hostRound) checkTenantsStable() {
 	r.Note("the tenants are at rest")
 }
 
-// tenantMemberVersions returns the version of each tenant's record, by tenant name. It returns an error
-// unless every tenant has exactly one serving member in each zone.
+// tenantMemberVersions returns the version of each tenant's record, by tenant name. It returns an
+// error unless every tenant has exactly one serving member in each zone.
 func (r *hostRound) tenantMemberVersions(ctx context.Context) (map[string]uint64, error) {
 	list, err := r.anyHost().tenantAdmin().List(ctx, &kvdpb.TenantListRequest{})
 	if err != nil {

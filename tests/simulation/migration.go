@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
+	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -63,7 +63,7 @@ func migrateWithInterruptions(s *spread) {
 	x.addDestinationRole()
 	for interruptions := 1 + s.rng.IntN(2); !x.cutOver(interruptions > 0); interruptions-- {
 		x.runRival()
-		if standby.Replaced(x.standbyStatus()) != nil {
+		if migrateclient.Replaced(x.standbyStatus()) != nil {
 			continue
 		}
 		choice := s.rng.IntN(3)
@@ -143,8 +143,8 @@ func (x *migration) replicate(interruptions int) {
 		following := make(chan struct{})
 		reached := sync.OnceFunc(func() { close(following) })
 		c := x.run(x.dest, "start", x.newInterruption(interruptions > 0, "", 30), func(ctx context.Context, c *migrateCommand) error {
-			replicator, err := c.attach(func(p standby.Progress) {
-				if p.Phase == standby.Following {
+			replicator, err := c.attach(func(p migrateclient.Progress) {
+				if p.Phase == migrateclient.Following {
 					reached()
 				}
 			})
@@ -192,19 +192,19 @@ func (x *migration) changeSource() {
 func (x *migration) cutOver(interrupt bool) bool {
 	// Change the source only if the cutover has not happened yet. The source still accepts role
 	// changes after the cutover, but they are not migrated.
-	if x.rng.IntN(2) == 0 && standby.Replaced(x.standbyStatus()) == nil {
+	if x.rng.IntN(2) == 0 && migrateclient.Replaced(x.standbyStatus()) == nil {
 		x.changeSource()
 	}
 	aim := pick(x.rng, []struct {
-		step  standby.Step
+		step  migrateclient.Step
 		calls int
-	}{{"", 45}, {standby.Stopping, 3}, {standby.Stopping, 7}, {standby.Finishing, 30}, {standby.Finishing, 30}, {standby.Opening, 1}})
+	}{{"", 45}, {migrateclient.Stopping, 3}, {migrateclient.Stopping, 7}, {migrateclient.Finishing, 30}, {migrateclient.Finishing, 30}, {migrateclient.Opening, 1}})
 	c := x.run(x.dest, "switch", x.newInterruption(interrupt, aim.step, aim.calls), migrateSwitch)
 	x.await(c, nil)
 	if c.err != nil {
 		x.recoverClusters()
 	}
-	if errors.Is(c.err, standby.ErrNotSwitched) {
+	if errors.Is(c.err, migrateclient.ErrNotSwitched) {
 		x.checkSourceReopened(c)
 	}
 	return c.err == nil
@@ -254,8 +254,8 @@ func (x *migration) exited(machine *whole.Machine, err error) {
 		if c.machine != machine {
 			continue
 		}
-		takenOver := errors.Is(err, standby.ErrTakenOver) && i < len(x.commands)-1
-		if standby.Diverged(err) || err != nil && !c.disturbed && !takenOver {
+		takenOver := errors.Is(err, migrateclient.ErrTakenOver) && i < len(x.commands)-1
+		if migrateclient.Diverged(err) || err != nil && !c.disturbed && !takenOver {
 			x.Fail("migrate %s failed without a reason: %v", c.name, err)
 		}
 		c.err, c.ended = err, true
@@ -276,7 +276,7 @@ func (x *migration) statusOf(cluster *round) (now *kvdpb.StandbyStatus) {
 // checkSourceReopened verifies a command's report that the source accepts writes again. It also
 // checks that the destination is still a standby, so that only one cluster accepts writes.
 func (x *migration) checkSourceReopened(c *migrateCommand) {
-	if origin := standby.Replaced(x.standbyStatus()); origin != nil {
+	if origin := migrateclient.Replaced(x.standbyStatus()); origin != nil {
 		x.Fail("both clusters accept writes: migrate %s reopened the source, but the standby was opened at revision %d", c.name, origin.Revision)
 	}
 	x.checkSecured()

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
+	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/feature/migrate/fence"
 )
 
 const (
@@ -168,7 +168,7 @@ func (c *migratingClient) tryLock(key string, lease clientv3.LeaseID) (holds boo
 
 // checkMigrated checks both clusters after the cutover, when the clients have stopped.
 func (x *migration) checkMigrated() {
-	origin := standby.Replaced(x.standbyStatus())
+	origin := migrateclient.Replaced(x.standbyStatus())
 	if origin == nil {
 		x.Fail("migrate switch succeeded, but the destination is still a standby")
 	}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
+	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -72,7 +72,7 @@ const (
 // callInterruption describes how a kvctl command is interrupted, and at which RPC. RPCs are counted
 // from the start of the given migration step.
 type callInterruption struct {
-	step standby.Step
+	step migrateclient.Step
 	// left is the number of RPCs until the interruption, or 0 once it has happened.
 	left     int
 	counting bool
@@ -90,7 +90,7 @@ var errCommandKilled = errors.New("killed")
 // newInterruption plans the interruption of a kvctl command at a random RPC. RPCs are counted from
 // the start of the given migration step, and the argument calls is the highest count that can be
 // chosen. It returns nil, meaning no interruption, unless wanted is true.
-func (x *migration) newInterruption(wanted bool, step standby.Step, calls int) *callInterruption {
+func (x *migration) newInterruption(wanted bool, step migrateclient.Step, calls int) *callInterruption {
 	if !wanted {
 		return nil
 	}
@@ -140,12 +140,12 @@ func migrateStart(ctx context.Context, c *migrateCommand) error {
 }
 
 func migrateSwitch(ctx context.Context, c *migrateCommand) error {
-	if standby.Replaced(c.status) != nil {
+	if migrateclient.Replaced(c.status) != nil {
 		return nil
 	}
 	replicator, err := c.attach(nil)
 	if err == nil {
-		_, err = replicator.Switch(ctx, standby.Turn{Client: c.from, MaxPause: 10 * time.Second, OnStep: c.enterStep})
+		_, err = replicator.Switch(ctx, migrateclient.Turn{Client: c.from, MaxPause: 10 * time.Second, OnStep: c.enterStep})
 	}
 	return err
 }
@@ -153,17 +153,17 @@ func migrateSwitch(ctx context.Context, c *migrateCommand) error {
 func migrateAbort(ctx context.Context, c *migrateCommand) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return standby.Abort(ctx, c.from, c.to)
+	return migrateclient.Abort(ctx, c.from, c.to)
 }
 
-func (c *migrateCommand) attach(progress func(standby.Progress)) (*standby.Replicator, error) {
-	return standby.Attach(c.from, c.status, standby.Config{
+func (c *migrateCommand) attach(progress func(migrateclient.Progress)) (*migrateclient.Replicator, error) {
+	return migrateclient.Attach(c.from, c.status, migrateclient.Config{
 		Standby: c.to, Dir: c.dir, Place: c.machine.Name, OnProgress: progress,
 		OnTrouble: func(err error) { c.x.Note("retrying: %v", err) },
 	})
 }
 
-func (c *migrateCommand) enterStep(step standby.Step) {
+func (c *migrateCommand) enterStep(step migrateclient.Step) {
 	c.x.Note("step %s", step)
 	c.calls = map[string]int{}
 	if at := c.interruption; at != nil && at.step == step {

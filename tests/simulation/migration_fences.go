@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
+	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/feature/migrate/fence"
 )
 
 // rehearse makes the rival a standby of the source.
@@ -30,8 +30,8 @@ func (x *migration) raceToCutOver() {
 			if err != nil {
 				return err
 			}
-			_, err = replicator.Switch(ctx, standby.Turn{Client: c.from, MaxPause: 15 * time.Second, OnStep: func(step standby.Step) {
-				if step == standby.Stopping {
+			_, err = replicator.Switch(ctx, migrateclient.Turn{Client: c.from, MaxPause: 15 * time.Second, OnStep: func(step migrateclient.Step) {
+				if step == migrateclient.Stopping {
 					time.Sleep(start - x.Now() + upTo(x.rng, 10*time.Millisecond))
 				}
 			}})
@@ -43,7 +43,7 @@ func (x *migration) raceToCutOver() {
 	for _, c := range attempts {
 		x.await(c, nil)
 	}
-	if standby.Replaced(x.statusOf(x.rival)) != nil {
+	if migrateclient.Replaced(x.statusOf(x.rival)) != nil {
 		x.dest, x.rival = x.rival, x.dest
 	}
 	x.checkRivalIsStandby()
@@ -61,7 +61,7 @@ func (x *migration) runRival() {
 }
 
 func (x *migration) checkRivalIsStandby() {
-	if standby.Replaced(x.statusOf(x.rival)) != nil {
+	if migrateclient.Replaced(x.statusOf(x.rival)) != nil {
 		x.Fail("both standbys have cut over")
 	}
 }

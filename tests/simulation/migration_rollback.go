@@ -8,38 +8,38 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/back"
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
-	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
+	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/feature/migrate/fence"
+	"github.com/kvd-io/kvd/feature/migrate/replay"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
 // backConfig configures a rollback to the source, which stands in for etcd. The low MaxTxnOps sends
 // one revision at a time, because kvd may skip revisions if transactions conflict.
-func (c *migrateCommand) backConfig() back.RollbackConfig {
-	return back.RollbackConfig{From: c.to, To: c.from, MaxTxnOps: 7, OnTrouble: func(err error) { c.x.Note("retrying: %v", err) }}
+func (c *migrateCommand) backConfig() replay.RollbackConfig {
+	return replay.RollbackConfig{From: c.to, To: c.from, MaxTxnOps: 7, OnTrouble: func(err error) { c.x.Note("retrying: %v", err) }}
 }
 
 func migrateBack(ctx context.Context, c *migrateCommand) error {
-	return back.RunRollback(ctx, c.backConfig())
+	return replay.RunRollback(ctx, c.backConfig())
 }
 
 // migrateBackSwitch reports the start and the end of the pause as steps for interruptions.
 func migrateBackSwitch(ctx context.Context, c *migrateCommand) error {
 	caughtUp := sync.OnceFunc(func() {
-		c.enterStep(standby.Stopping)
+		c.enterStep(migrateclient.Stopping)
 		go func() {
 			time.Sleep(fence.Settling)
-			c.enterStep(standby.Opening)
+			c.enterStep(migrateclient.Opening)
 		}()
 	})
 	config := c.backConfig()
-	config.OnProgress = func(p back.RollbackProgress) {
+	config.OnProgress = func(p replay.RollbackProgress) {
 		if p.Reached >= p.Current {
 			caughtUp()
 		}
 	}
-	_, err := back.Turn(ctx, config)
+	_, err := replay.Turn(ctx, config)
 	return err
 }
 
@@ -71,7 +71,7 @@ func (x *migration) rollBack() {
 	c.ctrlC()
 	x.await(c, nil)
 	for interruptions := x.rng.IntN(3); c.err != nil; interruptions-- {
-		step := pick(x.rng, []standby.Step{"", standby.Stopping, standby.Opening, standby.Opening})
+		step := pick(x.rng, []migrateclient.Step{"", migrateclient.Stopping, migrateclient.Opening, migrateclient.Opening})
 		c = x.run(x.dest, "back --switch", x.newInterruption(interruptions > 0, step, 8), migrateBackSwitch)
 		x.await(c, nil)
 		x.recoverClusters()

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/net/relogin"
+	"github.com/kvd-io/kvd/internal/netutil"
 )
 
 var migrationFlags = []string{"--tenant-ports=23800-23809", "--auth-token-ttl=1000000"}
@@ -76,7 +76,7 @@ func (x *migration) startDestination(members int) *round {
 func (x *migration) connectAsRoot(config clientv3.Config) (*clientv3.Client, error) {
 	if x.sourceAuth || x.destAuth {
 		config.Username, config.Password = "root", "secret"
-		relogin.UseRelogin(&config)
+		netutil.UseRelogin(&config)
 	}
 	return clientv3.New(config)
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	backupclient "github.com/kvd-io/kvd/feature/archive/client"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	backupclient "github.com/kvd-io/kvd/feature/archive/client"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )

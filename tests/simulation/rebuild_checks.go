@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/backup"
-	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/feature/archive"
+	backupclient "github.com/kvd-io/kvd/feature/archive/client"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )

@@ -9,9 +9,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/backup/archive"
-	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/feature/archive"
+	backupclient "github.com/kvd-io/kvd/feature/archive/client"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )

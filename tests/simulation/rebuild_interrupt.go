@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/backup/archive/store"
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/feature/archive/store"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 )
 
 // timing says whether an RPC is interrupted before, during or after its execution.

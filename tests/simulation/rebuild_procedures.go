@@ -13,12 +13,11 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/seal"
-	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/base/suggest"
-	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/config/backuptarget"
+	"github.com/kvd-io/kvd/feature/archive"
+	backupclient "github.com/kvd-io/kvd/feature/archive/client"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/textutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -37,11 +36,11 @@ func (v invocation) say(format string, args ...any) {
 }
 
 func (v invocation) open(ctx context.Context, s backupclient.Selection) (*backupclient.Backup, error) {
-	where, err := target.Parse(backupTarget)
+	where, err := backuptarget.Parse(backupTarget)
 	if err != nil {
 		return nil, err
 	}
-	if s.Keys, err = seal.ReadIdentities(v.identities, nil); err != nil {
+	if s.Keys, err = backuptarget.ReadIdentities(v.identities, nil); err != nil {
 		return nil, err
 	}
 	s.Note = v.say
@@ -122,7 +121,7 @@ func (r *rebuildRound) newKey() string {
 	r.identities = append(r.identities, file)
 	encoded, err := ssh.NewPublicKey(public)
 	r.must("encoding a public key", err)
-	recipients, err := seal.ParseRecipients(string(ssh.MarshalAuthorizedKey(encoded)))
+	recipients, err := backuptarget.ParseRecipients(string(ssh.MarshalAuthorizedKey(encoded)))
 	r.must("parsing a public key", err)
 	return recipients.String()
 }
@@ -153,7 +152,7 @@ func (r *rebuildRound) start() {
 	}
 	req := &kvdpb.BackupChangeRequest{Target: wanted.Target, EncryptTo: &wanted.Keys, KeepDays: new(uint32(wanted.Days)), Tenants: new(true)}
 	err := r.persist("backup start", 6, 0, func(ctx context.Context, v invocation) error {
-		err := backupclient.Start(ctx, v.fleet, suggest.HostCluster, req, v.say)
+		err := backupclient.Start(ctx, v.fleet, textutil.HostCluster, req, v.say)
 		if now := r.backupState().Settings; now != wanted && (now != old || err == nil) {
 			r.Fail("backup start has left the settings %+v; they were %+v, and should become %+v", now, old, wanted)
 		}

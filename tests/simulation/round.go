@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	grpcbackoff "google.golang.org/grpc/backoff"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/internal/whole"
@@ -232,7 +232,7 @@ func (r *round) newClient(m *member) *traffic.Client {
 // retry repeats try until it succeeds or the timeout has passed, and returns its last error.
 func retry(timeout time.Duration, try func(context.Context) error) error {
 	end := time.Now().Add(timeout)
-	delay := backoff.NewBackoff(50*time.Millisecond, time.Second)
+	delay := timeutil.NewBackoff(50*time.Millisecond, time.Second)
 	for {
 		err := within(callTimeout, try)
 		if err == nil || !time.Now().Before(end) {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	recoveryclient "github.com/kvd-io/kvd/internal/feature/recovery/client"
+	"github.com/kvd-io/kvd/feature/admin"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/tests/internal/whole"
@@ -170,7 +170,7 @@ func (m *member) recovery() kvdpb.RecoveryAdminClient {
 func (d *disaster) recover() {
 	via := pick(d.rng, d.survivors)
 	err := within(completionTimeout, func(ctx context.Context) error {
-		_, err := recoveryclient.Recover(ctx, via.recovery(), d.request(append(d.lost, pick(d.rng, d.survivors))), func(*kvdpb.RecoverResponse) {})
+		_, err := admin.Recover(ctx, via.recovery(), d.request(append(d.lost, pick(d.rng, d.survivors))), func(*kvdpb.RecoverResponse) {})
 		return err
 	})
 	if !strings.Contains(status.Convert(err).Message(), "still responds") {
@@ -181,7 +181,7 @@ func (d *disaster) recover() {
 	}
 	d.until(completionTimeout, "the recovery", func(context.Context) error {
 		return within(completionTimeout, func(ctx context.Context) error {
-			plan, err := recoveryclient.Recover(ctx, pick(d.rng, d.survivors).recovery(), d.request(d.lost), func(*kvdpb.RecoverResponse) {})
+			plan, err := admin.Recover(ctx, pick(d.rng, d.survivors).recovery(), d.request(d.lost), func(*kvdpb.RecoverResponse) {})
 			d.Note("the recovery returned %v, %v", plan, err)
 			if err == nil {
 				d.plans, d.recovered = append(d.plans, plan), true
@@ -203,7 +203,7 @@ func (d *disaster) interrupt(via *member) {
 	steps, done, req := make(chan struct{}, 1), make(chan struct{}), d.request(d.lost)
 	go func() {
 		defer close(done)
-		_, err := recoveryclient.Recover(ctx, via.recovery(), req, func(*kvdpb.RecoverResponse) {
+		_, err := admin.Recover(ctx, via.recovery(), req, func(*kvdpb.RecoverResponse) {
 			select {
 			case steps <- struct{}{}:
 			default:
@@ -234,7 +234,7 @@ func (d *disaster) interrupt(via *member) {
 		<-done
 		// The next plan does not repeat the warnings of this one, in case it was committed.
 		_ = within(recoveryTimeout, func(ctx context.Context) error {
-			resp, err := recoveryclient.PlanRecovery(ctx, d.survivors[0].recovery(), req)
+			resp, err := admin.PlanRecovery(ctx, d.survivors[0].recovery(), req)
 			if resp.GetPhase() != kvdpb.RecoverResponse_PLANNED {
 				d.plans = append(d.plans, resp.Plan)
 			}

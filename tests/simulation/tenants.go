@@ -59,7 +59,8 @@ func (r *round) visit(t *tenant, host *member, do func(seat *member) error) erro
 	return do(seat)
 }
 
-// tenantMember returns the host with a new client for the tenant's port. The caller must close that client.
+// tenantMember returns the host with a new client for the tenant's port. The caller must close that
+// client.
 func (r *round) tenantMember(t *tenant, host *member) *member {
 	return &member{Machine: host.Machine, cli: r.connect(host.URL(t.port), "")}
 }

@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/history"
 )

@@ -11,9 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/backup"
-	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/config/backuptarget"
+	"github.com/kvd-io/kvd/feature/archive"
+	"github.com/kvd-io/kvd/feature/archive/store"
 	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
@@ -77,7 +77,7 @@ func restoreSnapshot(r *round) {
 func (r *round) restoreBackup(revision int64) {
 	r.checkRestore("backup", revision, func(file string) error {
 		ctx := context.Background()
-		at, err := target.Parse(backupTarget)
+		at, err := backuptarget.Parse(backupTarget)
 		if err != nil {
 			return err
 		}

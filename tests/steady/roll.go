@@ -120,7 +120,8 @@ func (r *run) changeUsers(n int) error {
 	return nil
 }
 
-// saveSnapshot saves snapshots from one member into a directory, which also accepts those of tenants.
+// saveSnapshot saves snapshots from one member into a directory, which also accepts those of
+// tenants.
 func (r *run) saveSnapshot(n int) error {
 	dir, err := os.MkdirTemp(r.c.Dir, "snapshots")
 	if err != nil {

@@ -10,7 +10,8 @@
 //     also replays the log.
 //   - unfinished holds the directories of three members. Their logs have different ends, and hold
 //     undecided transactions, an unfinished split and an unfinished merge. The JSON file lists the
-//     acknowledged writes. The data stores the members' URLs, so they use fixed ports from 32000 on.
+//     acknowledged writes. The data stores the members' URLs, so they use fixed ports from 32000
+//     on.
 //   - snapshots holds snapshot files, and backups holds continuous backups.
 //
 // The fixtures with several members, the snapshots and the backups come from these commits: bce0bf1

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -47,8 +47,8 @@ func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
 	require.Empty(t, ask("get away/ --prefix"), "keys of the tenant in the first cluster")
 }
 
-// writeToOldTenant creates a tenant with a released build, and writes so rarely that its Raft groups
-// quiesce in between. check stops the writes and verifies all acknowledged ones.
+// writeToOldTenant creates a tenant with a released build, and writes so rarely that its Raft
+// groups quiesce in between. check stops the writes and verifies all acknowledged ones.
 func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (check func()) {
 	_, err := c.Kvctl(t.Context(), kvctl, "tenant", "create", "old")
 	require.NoError(t, err)

@@ -67,8 +67,8 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 	})
 }
 
-// checkRisen checks that members which serve clients have reached level 10. Neither a missing member
-// nor the setting raise-level, which is off in the fixture of level 8, may prevent that.
+// checkRisen checks that members which serve clients have reached level 10. Neither a missing
+// member nor the setting raise-level, which is off in the fixture of level 8, may prevent that.
 func checkRisen(t *testing.T, c *cluster.Cluster, build steady.Build) {
 	for _, m := range c.Members {
 		var now levels
@@ -180,7 +180,8 @@ func awaitSettled(t *testing.T, c *cluster.Cluster, kvctl string) (shards []clus
 const firstTrioPort = 32000
 
 // trio creates three members without starting them. The data stores the members' URLs, so each
-// level has fixed ports. A file lock makes the tests of one level take turns, also across processes.
+// level has fixed ports. A file lock makes the tests of one level take turns, also across
+// processes.
 func trio(t *testing.T, build steady.Build, level version.Level) *cluster.Cluster {
 	lock, err := os.OpenFile(filepath.Join(os.TempDir(), fmt.Sprintf("kvd-test-level-%d.lock", level)), os.O_CREATE|os.O_RDONLY, 0o644)
 	require.NoError(t, err)

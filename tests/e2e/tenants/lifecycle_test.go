@@ -26,7 +26,8 @@ func tenantMemberDirs(t require.TestingT, m *cluster.Member) []string {
 	return dirs
 }
 
-// waitForTenantMemberDirs waits until each running host has exactly the directories of its tenant members.
+// waitForTenantMemberDirs waits until each running host has exactly the directories of its tenant
+// members.
 func (h *hosts) waitForTenantMemberDirs() {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {

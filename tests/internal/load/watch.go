@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
 var errStreamEnded = errors.New("the stream ended")
@@ -61,7 +61,7 @@ func (w *watch) follow(ctx context.Context, cli *clientv3.Client, from int64, fa
 		w.mu.Lock()
 		w.mu.seen = append(w.mu.seen, seen...)
 		w.mu.Unlock()
-		notify.Wake(w.changed)
+		syncutil.Wake(w.changed)
 	}
 	if ctx.Err() == nil {
 		failed(errStreamEnded)

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/server"
-	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/tests/internal/whole/disk"
 	"github.com/kvd-io/kvd/version"
 )

@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+)
+
+// ParseKey parses a key argument. An argument that begins with a double quote is a Go string
+// literal. Otherwise it is taken literally, or with Go's escape sequences if escaped is set.
+func ParseKey(argument string, escaped bool) ([]byte, error) {
+	written := argument
+	switch {
+	case strings.HasPrefix(written, `"`):
+	case escaped:
+		written = `"` + written + `"`
+	default:
+		return checkKey(argument)
+	}
+	key, err := strconv.Unquote(written)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not a valid Go string literal", written)
+	}
+	return checkKey(key)
+}
+
+func checkKey(key string) ([]byte, error) {
+	if key == "" {
+		return nil, errors.New("the key is empty")
+	}
+	return []byte(key), nil
+}
+
+// ParsePrefix parses the optional prefix argument.
+func ParsePrefix(args []string) ([]byte, error) {
+	if len(args) == 0 || args[0] == "" {
+		return nil, nil
+	}
+	prefix, err := ParseKey(args[0], false)
+	if err != nil {
+		return nil, WithExitCode(cobrautl.ExitBadArgs, err)
+	}
+	return prefix, nil
+}

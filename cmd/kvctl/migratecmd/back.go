@@ -1,0 +1,81 @@
+package migratecmd
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+
+	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/feature/migrate/replay"
+)
+
+const backHelp = `Replicates the kvd cluster at --endpoints to an etcd cluster, so that you can roll back a migration.
+Each kvd revision becomes one etcd revision with the same number, keys, versions and leases. The
+command runs until you stop it, and resumes where it left off when you run it again.
+
+The etcd cluster must be the original source of the migration, or be restored from a kvd snapshot.
+
+With --switch, the command cuts over to etcd once etcd has caught up. Proxies ("kvd proxy") switch
+to etcd automatically, and kvd rejects writes from then on. Repeating a finished rollback changes
+nothing.`
+
+func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
+	to := otherSide{flag: "to"}
+	var turn, force bool
+	var ops int
+	cmd := &cobra.Command{
+		Use:   "back --to <URLs> [--switch]",
+		Short: "Keeps an etcd cluster in sync with kvd, for rollback",
+		Long:  backHelp,
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cmd.SilenceUsage = true
+			etcd, err := to.connect(cmd, global)
+			if err != nil {
+				return err
+			}
+			defer etcd.Close()
+			kvd, err := cli.Connect(cmd, global)
+			if err != nil {
+				return err
+			}
+			defer kvd.Close()
+			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global)}
+			settings := replay.RollbackConfig{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
+			if !turn {
+				return replay.RunRollback(cmd.Context(), settings)
+			}
+			last, err := replay.Turn(cmd.Context(), settings)
+			if errors.Is(err, replay.ErrClosed) {
+				return &alwaysPrintedError{fmt.Errorf("%w\nnext: run this command again to finish the rollback, or `%s` for the alternatives",
+					err, cli.SelectedCluster(cmd).Command("migrate status"))}
+			}
+			if err == nil {
+				reporter.say("The etcd has taken over after revision %d. kvd no longer accepts writes.", last)
+			}
+			return err
+		},
+	}
+	to.addFlags(cmd, "the etcd cluster")
+	cmd.Flags().BoolVar(&turn, "switch", false, "cut over to etcd once it has caught up")
+	cmd.Flags().BoolVar(&force, "force", false, "lift the etcd's fence even if this cluster did not raise it, for example after a recovery")
+	cmd.Flags().IntVar(&ops, "max-txn-ops", 0, "the etcd cluster's --max-txn-ops, if it is not 128")
+	return cmd
+}
+
+// backReporter prints the progress of `migrate back`.
+type backReporter struct {
+	*moveReporter
+	caught bool
+}
+
+func (t *backReporter) tell(p replay.RollbackProgress) {
+	t.tracker.Phase(fmt.Sprintf("Revision %d of %d", p.Reached, p.Current))
+	if !t.caught && p.Reached >= p.Current {
+		t.caught = true
+		t.say("The etcd has caught up to revision %d.", p.Reached)
+	}
+	t.writeProgress(p, false)
+}

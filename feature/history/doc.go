@@ -1,0 +1,42 @@
+// Package history restores keys to their state at an earlier revision. It computes a plan, and then
+// writes it.
+//
+// # How it works
+//
+// An undo has two revisions, To and Until. It compares the states at both. Each key that differs
+// gets its value from To, provided that the key has not changed since Until. An undo is therefore
+// defined by its [Request] alone, and no state is kept between [Look], which returns the plan, and
+// [Write]. Both states are read in key order and merged, so their size does not matter.
+//
+// Write touches no key that is not in the plan. It skips, and reports, keys that another client has
+// changed since Until and keys whose lease has expired. The plan leaves out keys that are attached
+// to a live lease, because deleting one can give a lock to a second client.
+//
+// # Revisions
+//
+// Up to 4,000 keys and 8 MiB are written in one revision. Larger undos are written in atomic parts
+// of 1,000 keys, because a large transaction blocks other writes for seconds. Other clients may
+// write between the parts. To reverse such an undo without reverting their writes, a user runs a
+// second undo with [Request.WrittenByUndo].
+//
+// Kubernetes objects, which are recognized by their values (object.go), get one revision each, and
+// owners are written before their dependents (owners.go):
+//
+//   - An API server resumes a watch after the last revision that it has seen, so it would miss the
+//     rest of a shared revision.
+//   - The garbage collector deletes objects whose owner it cannot find.
+//   - A namespace is written last: while it is missing, controllers create nothing in it.
+//
+// # Invariants
+//
+// Every write is guarded by a compare. At most one part is in memory. No code reads the clock.
+//
+// # MERGED internal feature history service
+//
+// Package service declares the API that reads keys as they were at an earlier revision or time. It
+// applies the same permissions and rate limits as a range request. Compacted revisions also need
+// the root role.
+//
+// [NewUndo] restores a key or a range of keys to an earlier state, from history or from a backup.
+// The caller needs read and write permission for all of these keys.
+package history

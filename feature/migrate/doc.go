@@ -1,0 +1,66 @@
+// Package migrate is the server side of a standby: a cluster that replicates the history of another
+// cluster (its source) under the same revisions, until it is opened at the cutover.
+//
+// It also holds the rules that a member applies while its cluster is the source or the destination
+// of a migration: the health and metrics of a standby, no snapshots of an incomplete copy, and no
+// lease renewals after another cluster has taken over.
+//
+// # Responsibilities
+//
+//   - A migration tool reads the source and writes to the standby through [Service]. The tool keeps
+//     no state: a new run asks the standby for its progress and continues from there.
+//   - The placement group (placement/clusterstate, standby.go) records the source, the tool's
+//     session and the revision reached. The sequencer reports that revision to every read, and
+//     assigns no new revisions.
+//   - The shard owners write their part of the history under the source's revisions (History in
+//     shard.Replica). A shard's last revision shows how much of the history the shard has written.
+//
+// # Rounds
+//
+// The standby writes the history in batches, called rounds. A round holds everything that the tool
+// has sent by the time the previous round ends. Its leases are written first, and then its events
+// go to all shards in parallel. When every shard has written its part, the placement group advances
+// to the round's last revision. Only then do reads see any of it, so each revision becomes visible
+// atomically. A lost round is sent again, and has no effect on shards that already have it.
+//
+// # Initial copy
+//
+// The initial copy is written in the same way: the tool sends the key versions in a snapshot of the
+// source, in revision order. That history has gaps up to the source's compaction revision. The
+// standby cannot serve reads until it has reached that revision. The same applies if a standby has
+// fallen so far behind that the source has compacted the next revisions. In that case the tool also
+// deletes the keys that the source no longer has.
+//
+// # Opening
+//
+// At the cutover, a new replication session starts, so that nothing from the previous session is
+// accepted anymore. Each shard confirms that it has no writes of that session in flight. The
+// placement group then ends standby mode, and the sequencer continues after the source's last
+// revision.
+//
+// # Restoring a backup
+//
+// [Restorer] uses the same path with a backup as the source, but without rounds. Each key range
+// receives its own history in revision order, independently of the others, and the placement group
+// stays at the first revision. The cluster serves no client until one entry sets the revision, the
+// compaction revision and the users, and ends standby mode. All sessions of a restore write the
+// same data, so a late write of an earlier session has no effect.
+//
+// # Imports are client input
+//
+// A tenant's root user may restore and migrate into the tenant, and the hosts do not trust that
+// user. An import therefore gets the checks (checks.go), the memory budget (intake.go), the quota
+// and the turns of ordinary requests. An administrator of the host cluster is exempt from the
+// limits that could keep a tenant's backup from being restored.
+//
+// # What it must never do
+//
+//   - Report a revision as reached while a shard is missing it.
+//   - Let a standby continue with a different source.
+//   - Buffer more than the current round and the data waiting for the next one.
+//
+// # MERGED internal feature migrate service
+//
+// Package service declares the API through which the migration tools copy another cluster's data
+// into a standby cluster, and cut over to it.
+package migrate

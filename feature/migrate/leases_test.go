@@ -1,0 +1,66 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/proto/alarmid"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// laggingAlarms applies the committed alarms only at a barrier.
+type laggingAlarms struct {
+	Alarms
+	applied, committed []*kvdpb.Alarm
+	barriers           int
+	err                error
+}
+
+func (a *laggingAlarms) ActiveAlarms() []*kvdpb.Alarm { return a.applied }
+
+func (a *laggingAlarms) Barrier(context.Context) error {
+	a.barriers++
+	if a.err == nil {
+		a.applied = a.committed
+	}
+	return a.err
+}
+
+func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		alarms := &laggingAlarms{}
+		l := &Leases{Placement: alarms}
+		for range 3 {
+			require.NoError(t, l.refreshAlarms(t.Context()))
+		}
+		require.Equal(t, 1, alarms.barriers, "most keep-alives need no barrier")
+
+		alarms.committed, alarms.err = []*kvdpb.Alarm{{Member: alarmid.Fence}}, errors.New("cut off")
+		time.Sleep(alarmsMaxAge)
+		require.Equal(t, codes.Unavailable, status.Code(l.refreshAlarms(t.Context())))
+		alarms.err = nil
+		require.NoError(t, l.refreshAlarms(t.Context()))
+
+		alarms.committed = []*kvdpb.Alarm{{Member: alarmid.Fence}, {Member: alarmid.Cutover}}
+		require.NoError(t, l.refreshAlarms(t.Context()))
+		require.True(t, l.active(alarmid.Cutover))
+	})
+}
+
+func TestLaggingMemberRejectsLeaseChangesWhileMigrationBlocksWrites(t *testing.T) {
+	fenced := func() *Leases {
+		return &Leases{Placement: &laggingAlarms{committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}}
+	}
+	_, err := fenced().Grant(t.Context(), 1, 10)
+	require.ErrorIs(t, err, rpctypes.ErrGRPCCorrupt)
+	_, err = fenced().Revoke(t.Context(), 1)
+	require.ErrorIs(t, err, rpctypes.ErrGRPCCorrupt)
+}

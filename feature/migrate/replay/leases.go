@@ -1,0 +1,220 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/timeutil"
+)
+
+const (
+	// pollInterval is how often the source is polled for new, expired and revoked leases.
+	pollInterval = time.Second
+	// orphan is the TTL of a placeholder lease in the destination. A placeholder is granted if a
+	// copied key refers to a lease that has already expired or been revoked at the source. It is
+	// revoked as soon as its keys are deleted.
+	orphan = time.Hour
+	// grants limits the number of concurrent LeaseGrant requests.
+	grants = 16
+)
+
+// Leases mirrors the source's leases in the destination.
+type Leases struct {
+	from    *source.Source
+	to      *clientv3.Client
+	retrier *source.Retrier
+	// ctx is the context for all lease keep-alives. They stop when it ends.
+	ctx context.Context
+
+	mu struct {
+		sync.Mutex
+		// held maps each lease that is kept alive to the function that stops its keep-alives.
+		held map[int64]context.CancelFunc
+		// ended maps each lease that expired or was revoked at the source to a source revision at
+		// which all its keys had been deleted.
+		ended map[int64]int64
+	}
+}
+
+// NewLeases returns an empty Leases, which keeps its leases alive until ctx ends.
+func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p *source.Retrier) *Leases {
+	l := &Leases{from: from, to: to, retrier: p, ctx: ctx}
+	l.mu.held, l.mu.ended = map[int64]context.CancelFunc{}, map[int64]int64{}
+	return l
+}
+
+// Ensure grants, in the destination, the leases that the given keys are attached to. Call it before
+// writing the keys.
+func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
+	var unknown []int64
+	l.mu.Lock()
+	seen := map[int64]bool{}
+	for _, kv := range kvs {
+		if id := kv.Lease; id != 0 && l.mu.held[id] == nil && !seen[id] {
+			seen[id] = true
+			unknown = append(unknown, id)
+		}
+	}
+	l.mu.Unlock()
+	if len(unknown) == 0 {
+		return nil
+	}
+	living, err := l.from.LeasesOf(ctx, unknown...)
+	if err != nil {
+		return err
+	}
+	for _, lease := range living {
+		delete(seen, lease.ID)
+	}
+	for id := range seen {
+		living = append(living, source.Lease{ID: id, Granted: orphan})
+	}
+	return l.hold(ctx, living)
+}
+
+// Adopt starts sending keep-alives for leases that already exist in the destination.
+func (l *Leases) Adopt(ids ...int64) error {
+	for _, id := range ids {
+		if err := l.keep(id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hold grants the leases that the destination lacks, and keeps all of them alive.
+func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
+	calls, callCtx := errgroup.WithContext(ctx)
+	calls.SetLimit(grants)
+	for _, lease := range leases {
+		calls.Go(func() error {
+			err := l.retrier.Do(callCtx, "granting a lease", func(ctx context.Context) error {
+				err := grant(ctx, l.to, lease)
+				if errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
+					return nil
+				}
+				return err
+			})
+			if err != nil {
+				return fmt.Errorf("lease %x: %w", lease.ID, err)
+			}
+			return l.keep(lease.ID)
+		})
+	}
+	return calls.Wait()
+}
+
+// keep sends keep-alives for a lease to the destination, until Leases.Reached revokes the lease.
+// The etcd client shares one stream among the keep-alives of all leases.
+func (l *Leases) keep(id int64) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.held[id] != nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(l.ctx)
+	answers, err := l.to.KeepAlive(ctx, clientv3.LeaseID(id))
+	if err != nil {
+		cancel()
+		return fmt.Errorf("keeping lease %x alive: %w", id, err)
+	}
+	l.mu.held[id] = cancel
+	go func() {
+		for range answers { // the channel closes when the context or the lease ends
+		}
+	}()
+	return nil
+}
+
+// Follow polls the source's leases until ctx ends. It grants new leases in the destination, and
+// records expired or revoked ones so that Reached can revoke them.
+func (l *Leases) Follow(ctx context.Context) error {
+	for range timeutil.Every(ctx, pollInterval) {
+		if err := l.lookOnce(ctx); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (l *Leases) lookOnce(ctx context.Context) error {
+	l.mu.Lock()
+	held := slices.Collect(maps.Keys(l.mu.held))
+	l.mu.Unlock()
+	found, err := l.from.CompareLeases(ctx, held)
+	if err != nil {
+		return err
+	}
+	if err := l.hold(ctx, found.Granted); err != nil || len(found.Ended) == 0 {
+		return err
+	}
+	// Read the source's current revision. The leases that have ended lost their keys at or before
+	// this revision.
+	revision, err := l.from.Revision(ctx)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, id := range found.Ended {
+		if l.mu.ended[id] == 0 {
+			l.mu.ended[id] = revision
+		}
+	}
+	return nil
+}
+
+// Reached revokes, in the destination, the leases that have ended at the source and whose keys were
+// deleted at or before revision. Call it when the destination has all changes up to that revision.
+func (l *Leases) Reached(ctx context.Context, revision int64) error {
+	var over []int64
+	l.mu.Lock()
+	for id, at := range l.mu.ended {
+		if at <= revision {
+			over = append(over, id)
+		}
+	}
+	l.mu.Unlock()
+	for _, id := range over {
+		err := l.retrier.Do(ctx, "revoking a lease", func(ctx context.Context) error {
+			left, err := l.to.TimeToLive(ctx, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
+			if err != nil || left.TTL < 0 || len(left.Keys) > 0 {
+				return err // keep a lease to which other clients have attached keys
+			}
+			_, err = l.to.Revoke(ctx, clientv3.LeaseID(id))
+			if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+				return nil
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		l.mu.Lock()
+		if cancel := l.mu.held[id]; cancel != nil {
+			cancel()
+		}
+		delete(l.mu.held, id)
+		delete(l.mu.ended, id)
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+func grant(ctx context.Context, to *clientv3.Client, lease source.Lease) error {
+	_, err := etcdserverpb.NewLeaseClient(to.ActiveConnection()).
+		LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: lease.ID, TTL: int64(lease.Granted / time.Second)})
+	return err
+}

@@ -1,3 +1,0 @@
-// Package printable escapes users' text, so that it can neither break a line nor control a
-// terminal.
-package printable

@@ -1,6 +1,0 @@
-//go:build cgo
-
-package pebblemem
-
-// InHeap is false with cgo, where Pebble allocates caches and memtables outside the Go heap.
-const InHeap = false

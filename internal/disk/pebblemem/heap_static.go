@@ -1,6 +1,0 @@
-//go:build !cgo
-
-package pebblemem
-
-// InHeap is true without cgo, where Pebble allocates caches and memtables on the Go heap.
-const InHeap = true

@@ -1,3 +1,0 @@
-// Package cli implements `kvctl backup` and `kvctl snapshot`. Other commands that read a continuous
-// backup use ReadFlags.
-package cli

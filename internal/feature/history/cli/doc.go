@@ -1,3 +1,0 @@
-// Package cli implements `kvctl history` and `kvctl undo`, and extends etcdctl's get command to
-// read the retention window.
-package cli

@@ -1,8 +1,0 @@
-package cli
-
-import "github.com/kvd-io/kvd/internal/cli/clitest"
-
-// kvctl runs a command line in this process and returns its output and exit code.
-func kvctl(args ...string) (stdout, stderr string, code int) {
-	return clitest.Run(clitest.NewRoot(NewShardCommand, NewClusterCommand), args...)
-}

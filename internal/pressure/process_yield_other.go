@@ -1,0 +1,8 @@
+//go:build !linux
+
+package pressure
+
+import "runtime"
+
+// Yield lets goroutines that are ready to run go first.
+func Yield() { runtime.Gosched() }

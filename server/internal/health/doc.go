@@ -1,2 +1,0 @@
-// Package health connects internal/feature/health/node to a running cluster and its host.
-package health
