@@ -1,12 +1,11 @@
 // Package lint enforces the repository rules that no general linter covers. The rules are tests,
 // which `make lint` runs:
 //
-//   - Packages import each other only in layer order: commands, server, api, features, the store
-//     (from router down to mvcc and multiraft), and the helpers in internal.
+//   - Imports between top-level folders point downward.
+//   - Each top-level folder stays within its budget of lines, and the packages within their number.
 //   - Only multiraft imports Dragonboat.
 //   - No code adds a go:linkname directive or uses go:norace.
-//   - internal has at most ten folders.
-//   - An optional interface has a compile-time check and a documented fallback.
+//   - An if or a switch begins with an assignment only if it tests the result.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps, and every random test can be repeated from its seed.
 //   - No comment marks unfinished work, and comments wrap at 100 columns.

@@ -79,7 +79,7 @@ func TestImportCheckReportsUpwardAndSidewaysImports(t *testing.T) {
 // doubles anywhere.
 var onlyImporters = map[string][]string{
 	"github.com/lni/":                 {"multiraft"},
-	"github.com/cockroachdb/pebble":   {"mvcc", "multiraft/logstore", "internal/diskfs", "internal/pebbleutil"},
+	"github.com/cockroachdb/pebble":   {"mvcc", "multiraft/logstore", "internal/diskfs", "internal/pebbleutil", "internal/transfer"},
 	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
 	"github.com/minio/":               {"feature/archive/store"},
 	"filippo.io/age":                  {"config/backuptarget"},
