@@ -420,8 +420,7 @@ func (x *ShardInfo) GetExplanation() string {
 	return ""
 }
 
-// ShardListRequest selects shards. The default is all shards in key order. Older releases always
-// return all shards.
+// ShardListRequest selects shards. The default is all shards in key order.
 type ShardListRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// limit is the maximum number of shards to return, or 0 for all. offset is the number to skip.

@@ -89,8 +89,7 @@ type ShardAdminClient interface {
 	Cancel(ctx context.Context, in *ShardCancelRequest, opts ...grpc.CallOption) (*ShardCancelResponse, error)
 	// Rebalance runs the scheduler immediately and returns its decisions as text.
 	Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (*RebalanceResponse, error)
-	// ListOperations returns the scheduler's running and waiting operations, and changes nothing. It
-	// fails with Unimplemented if the leader runs an older release.
+	// ListOperations returns the scheduler's running and waiting operations, and changes nothing.
 	ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error)
 	// Settings lists the settings of the cluster.
 	Settings(ctx context.Context, in *SettingsRequest, opts ...grpc.CallOption) (*SettingsResponse, error)
@@ -104,8 +103,7 @@ type ShardAdminClient interface {
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// MoveLeader makes a voting member the leader, and returns when it leads. Unlike etcd's
 	// Maintenance.MoveLeader, it can be sent to any member. It fails with FailedPrecondition if the
-	// target cannot lead, or if the leader runs an older release that must receive the request
-	// itself.
+	// target cannot lead.
 	MoveLeader(ctx context.Context, in *MoveLeaderRequest, opts ...grpc.CallOption) (*MoveLeaderResponse, error)
 	// Tree lists the direct children of a key prefix, like a directory. The cost of a page does not
 	// depend on the number of keys. Any user can call it, and sees only readable keys. It fails with
@@ -461,8 +459,7 @@ type ShardAdminServer interface {
 	Cancel(context.Context, *ShardCancelRequest) (*ShardCancelResponse, error)
 	// Rebalance runs the scheduler immediately and returns its decisions as text.
 	Rebalance(context.Context, *RebalanceRequest) (*RebalanceResponse, error)
-	// ListOperations returns the scheduler's running and waiting operations, and changes nothing. It
-	// fails with Unimplemented if the leader runs an older release.
+	// ListOperations returns the scheduler's running and waiting operations, and changes nothing.
 	ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error)
 	// Settings lists the settings of the cluster.
 	Settings(context.Context, *SettingsRequest) (*SettingsResponse, error)
@@ -476,8 +473,7 @@ type ShardAdminServer interface {
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// MoveLeader makes a voting member the leader, and returns when it leads. Unlike etcd's
 	// Maintenance.MoveLeader, it can be sent to any member. It fails with FailedPrecondition if the
-	// target cannot lead, or if the leader runs an older release that must receive the request
-	// itself.
+	// target cannot lead.
 	MoveLeader(context.Context, *MoveLeaderRequest) (*MoveLeaderResponse, error)
 	// Tree lists the direct children of a key prefix, like a directory. The cost of a page does not
 	// depend on the number of keys. Any user can call it, and sees only readable keys. It fails with

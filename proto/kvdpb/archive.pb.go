@@ -1383,8 +1383,7 @@ type ArchiverReport struct {
 	Included bool `protobuf:"varint,17,opt,name=included,proto3" json:"included,omitempty"`
 	// also_included describes that part if the tenant has a backup of its own as well.
 	AlsoIncluded *ArchiverReport `protobuf:"bytes,18,opt,name=also_included,json=alsoIncluded,proto3" json:"also_included,omitempty"`
-	// understood confirms flush, snapshot or check_target, which older releases ignore. After
-	// check_target, error is the result.
+	// understood confirms flush, snapshot or check_target. After check_target, error is the result.
 	Understood bool `protobuf:"varint,19,opt,name=understood,proto3" json:"understood,omitempty"`
 	// flushed is the result of flush.
 	Flushed bool `protobuf:"varint,21,opt,name=flushed,proto3" json:"flushed,omitempty"`

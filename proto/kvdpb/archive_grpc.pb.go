@@ -27,7 +27,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Archivers lets members find out which member writes the continuous backup. It is served on the
-// peer port. Older releases do not implement it.
+// peer port.
 type ArchiversClient interface {
 	// Report returns a member's role and progress in the continuous backup.
 	Report(ctx context.Context, in *ArchiverReportRequest, opts ...grpc.CallOption) (*ArchiverReport, error)
@@ -56,7 +56,7 @@ func (c *archiversClient) Report(ctx context.Context, in *ArchiverReportRequest,
 // for forward compatibility.
 //
 // Archivers lets members find out which member writes the continuous backup. It is served on the
-// peer port. Older releases do not implement it.
+// peer port.
 type ArchiversServer interface {
 	// Report returns a member's role and progress in the continuous backup.
 	Report(context.Context, *ArchiverReportRequest) (*ArchiverReport, error)

@@ -31,11 +31,10 @@ type RowsRequest struct {
 	Revision   int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	// start is the first encoded key to send. Empty means the shard's first key.
 	Start []byte `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`
-	// compact_revision is the revision at which the requested history begins. Older releases ignore
-	// it and send all their history.
+	// compact_revision is the revision at which the requested history begins.
 	CompactRevision int64 `protobuf:"varint,6,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// pause asks the member to wait after the first chunk, so that shards that are not being read
-	// yet fill no buffers. compress allows compressed_rows. Older releases ignore both.
+	// pause asks the member to wait after the first chunk, so that shards that are not being read yet
+	// fill no buffers. compress allows compressed_rows.
 	Pause    bool `protobuf:"varint,7,opt,name=pause,proto3" json:"pause,omitempty"`
 	Compress bool `protobuf:"varint,8,opt,name=compress,proto3" json:"compress,omitempty"`
 	// resume continues the paused stream that has this ticket. The call itself returns no chunks.

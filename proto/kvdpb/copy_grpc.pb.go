@@ -27,7 +27,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Copies transfers the files of a replica between two hosts, on the peer port. Since level 7.
+// Copies transfers the files of a replica between two hosts, on the peer port.
 type CopiesClient interface {
 	// Offer asks a host to fetch a checkpoint. It returns once the files are durable there and Raft
 	// has the snapshot. The sender repeats a call that fails with Unavailable. ResourceExhausted means
@@ -69,7 +69,7 @@ func (c *copiesClient) Read(ctx context.Context, in *CopyRead, opts ...grpc.Call
 // All implementations must embed UnimplementedCopiesServer
 // for forward compatibility.
 //
-// Copies transfers the files of a replica between two hosts, on the peer port. Since level 7.
+// Copies transfers the files of a replica between two hosts, on the peer port.
 type CopiesServer interface {
 	// Offer asks a host to fetch a checkpoint. It returns once the files are durable there and Raft
 	// has the snapshot. The sender repeats a call that fails with Unavailable. ResourceExhausted means

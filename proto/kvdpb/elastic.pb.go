@@ -1346,7 +1346,7 @@ type MembershipResponse struct {
 	Removed []uint64 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	// level is the cluster compatibility level.
 	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
-	// departing lists the members that are being removed. Older releases do not send it.
+	// departing lists the members that are being removed.
 	Departing     []*Member `protobuf:"bytes,20,rep,name=departing,proto3" json:"departing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,7 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Fitness serves Sections.fitness on the peer port. Members call it only below cluster level 11.
+// Fitness serves Sections.fitness on the peer port. Members call it only at cluster level 10,
+// because b92cf3ee does not serve Reports.
 type FitnessClient interface {
 	Check(ctx context.Context, in *FitnessRequest, opts ...grpc.CallOption) (*FitnessResponse, error)
 }
@@ -53,7 +54,8 @@ func (c *fitnessClient) Check(ctx context.Context, in *FitnessRequest, opts ...g
 // All implementations must embed UnimplementedFitnessServer
 // for forward compatibility.
 //
-// Fitness serves Sections.fitness on the peer port. Members call it only below cluster level 11.
+// Fitness serves Sections.fitness on the peer port. Members call it only at cluster level 10,
+// because b92cf3ee does not serve Reports.
 type FitnessServer interface {
 	Check(context.Context, *FitnessRequest) (*FitnessResponse, error)
 	mustEmbedUnimplementedFitnessServer()

@@ -498,8 +498,7 @@ type HeatReport struct {
 	// columns are ordered oldest first.
 	Columns         []*HeatSpots `protobuf:"bytes,1,rep,name=columns,proto3" json:"columns,omitempty"`
 	ObservedSeconds int64        `protobuf:"varint,2,opt,name=observed_seconds,json=observedSeconds,proto3" json:"observed_seconds,omitempty"`
-	// seconds_ago echoes the request. Older releases ignore that field and report the period that
-	// ends now.
+	// seconds_ago echoes the request.
 	SecondsAgo    uint32        `protobuf:"varint,3,opt,name=seconds_ago,json=secondsAgo,proto3" json:"seconds_ago,omitempty"`
 	Clients       []*HeatClient `protobuf:"bytes,4,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields

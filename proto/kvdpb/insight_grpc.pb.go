@@ -32,8 +32,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Insights reports one member's usage statistics. The member that receives a diagnostic request
-// uses it to query the other members. It is served on the peer port. Older releases implement only
-// some of its methods, or none.
+// uses it to query the other members. It is served on the peer port.
 type InsightsClient interface {
 	// Space reports which keys use the disk space in some of this member's replicas.
 	Space(ctx context.Context, in *SpaceSurveyRequest, opts ...grpc.CallOption) (*SpaceResponse, error)
@@ -123,8 +122,7 @@ func (c *insightsClient) Limits(ctx context.Context, in *LimitsRequest, opts ...
 // for forward compatibility.
 //
 // Insights reports one member's usage statistics. The member that receives a diagnostic request
-// uses it to query the other members. It is served on the peer port. Older releases implement only
-// some of its methods, or none.
+// uses it to query the other members. It is served on the peer port.
 type InsightsServer interface {
 	// Space reports which keys use the disk space in some of this member's replicas.
 	Space(context.Context, *SpaceSurveyRequest) (*SpaceResponse, error)

@@ -140,10 +140,10 @@ type HashCall struct {
 	Applied  uint64 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	Revision int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	// compact_revision is the revision at which the hashed history begins. 0 means the replica's own
-	// compaction revision, which older releases always use.
+	// compaction revision.
 	CompactRevision int64 `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// If end is set, only the encoded keys in [start, end) are hashed, and the lease records only if
-	// start is the shard's first key. Older releases ignore both fields (see HashAnswer.partial).
+	// start is the shard's first key.
 	Start         []byte `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
 	End           []byte `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -521,7 +521,7 @@ type Ownership struct {
 	MustWait bool `protobuf:"varint,7,opt,name=must_wait,json=mustWait,proto3" json:"must_wait,omitempty"`
 	// next_seq is the sequence number that the next command of the epoch must carry.
 	NextSeq uint64 `protobuf:"varint,8,opt,name=next_seq,json=nextSeq,proto3" json:"next_seq,omitempty"`
-	// read_lease_millis is the duration of this epoch's read leases; 0 is the default. From level 5.
+	// read_lease_millis is the duration of this epoch's read leases; 0 is the default. Since level 5.
 	ReadLeaseMillis uint32 `protobuf:"varint,9,opt,name=read_lease_millis,json=readLeaseMillis,proto3" json:"read_lease_millis,omitempty"`
 	// prior_lease_millis is the duration of the leases that the owner must wait out; 0 is the default.
 	PriorLeaseMillis uint32 `protobuf:"varint,10,opt,name=prior_lease_millis,json=priorLeaseMillis,proto3" json:"prior_lease_millis,omitempty"`
@@ -639,7 +639,8 @@ type Claim struct {
 	// level is the cluster compatibility level as the claimant has applied it. It is set only in a
 	// shard's claim, and can raise the shard's level but never lower it.
 	Level uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
-	// read_lease_millis is the duration of the new epoch's read leases; 0 is the default. From level 5.
+	// read_lease_millis is the duration of the new epoch's read leases; 0 is the default. Since level
+	// 5.
 	ReadLeaseMillis uint32 `protobuf:"varint,6,opt,name=read_lease_millis,json=readLeaseMillis,proto3" json:"read_lease_millis,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

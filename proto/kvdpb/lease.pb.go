@@ -511,8 +511,8 @@ type LeaseCall_Take struct {
 }
 
 type LeaseCall_Checked struct {
-	// checked wraps a call that has auth. An older release would ignore that field, but it rejects
-	// this step without any effect.
+	// checked wraps a call that has auth. Only b92cf3ee sends it. This release unwraps the call,
+	// and sends auth without the wrapper.
 	Checked *LeaseCall `protobuf:"bytes,16,opt,name=checked,proto3,oneof"`
 }
 
@@ -617,7 +617,7 @@ type LeaseTake struct {
 	// auth is the auth version of the standby's session.
 	Auth uint64 `protobuf:"varint,3,opt,name=auth,proto3" json:"auth,omitempty"`
 	// exempt admits the lease even if a tenant's memory budget is used up. It is set for the host
-	// cluster's administrators. Older releases ignore it, and admit every lease.
+	// cluster's administrators.
 	Exempt        bool `protobuf:"varint,4,opt,name=exempt,proto3" json:"exempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -133,7 +133,7 @@ func (x *LevelRequest) GetStamp() uint32 {
 	return 0
 }
 
-// LevelReport is the response to a LevelRequest. The first release does not implement the request.
+// LevelReport is the response to a LevelRequest.
 type LevelReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// version is the member's kvd version, and newest is the highest level that it supports.

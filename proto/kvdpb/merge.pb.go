@@ -86,7 +86,8 @@ type Merge struct {
 	// generation is the left shard's generation after the merge.
 	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	// spared means that the right shard's owner had stopped serving before it surrendered, so the
-	// left shard need not wait for any read lease to expire.
+	// left shard need not wait for any read lease to expire. This release never proposes it, and only
+	// copies it from the MergeSurrendered entries of earlier releases.
 	Spared bool `protobuf:"varint,6,opt,name=spared,proto3" json:"spared,omitempty"`
 	// reason explains why the merge is being aborted.
 	Reason        string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`

@@ -804,8 +804,7 @@ type MemberVersion struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// version is the member's kvd version. It is empty if the member is unreachable or runs a level 0
-	// release.
+	// version is the member's kvd version. It is empty if the member is unreachable.
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	// newest_level is the highest level that the member supports. stamped_level is the level of its
 	// data directory, which a kvd must support to open the directory.
@@ -1312,8 +1311,8 @@ func (x *LoadRequest) GetSample() bool {
 type LoadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*ShardLoad           `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
-	// cpu_micros is the CPU time that the process has used, and cpus is the number of CPUs that it
-	// may use.
+	// cpu_micros, cpus and cpu_limit are set only by b92cf3ee, which prefers host. This release does
+	// not read them.
 	CpuMicros int64  `protobuf:"varint,2,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
 	Cpus      uint32 `protobuf:"varint,3,opt,name=cpus,proto3" json:"cpus,omitempty"`
 	// incarnation identifies the run of the process. The counters start at zero in each run.
@@ -1322,10 +1321,9 @@ type LoadReport struct {
 	// member's quota. Each is 0 if it is unknown or unlimited.
 	DiskBytes  int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	QuotaBytes int64 `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
-	// cpu_limit is cpus without rounding, such as 0.5 in a container. Older members send 0.
+	// cpu_limit is set only by b92cf3ee; see cpu_micros.
 	CpuLimit float64 `protobuf:"fixed64,40,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
-	// host describes the member's process and machine. Older releases omit it. Unlike the CPU
-	// fields above, it is also set for a tenant.
+	// host describes the member's process and machine. It is also set for a tenant.
 	Host *HostLoad `protobuf:"bytes,41,opt,name=host,proto3" json:"host,omitempty"`
 	// client_requests counts the KV requests that clients sent to this member, and route_queries
 	// those that asked for the owner.
@@ -1459,7 +1457,7 @@ type HostLoad struct {
 	// yields means that it is another cluster's turn to move load off this process.
 	Yields bool `protobuf:"varint,8,opt,name=yields,proto3" json:"yields,omitempty"`
 	// cpu_wait_micros is the time in which threads were runnable but had no CPU, summed over the
-	// threads. Older releases, and systems other than Linux, send 0.
+	// threads. Systems other than Linux send 0.
 	CpuWaitMicros int64 `protobuf:"varint,9,opt,name=cpu_wait_micros,json=cpuWaitMicros,proto3" json:"cpu_wait_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1622,13 +1620,11 @@ type ShardLoad struct {
 	// empty if there is no such key.
 	Middle   []byte `protobuf:"bytes,4,opt,name=middle,proto3" json:"middle,omitempty"`
 	Balanced []byte `protobuf:"bytes,5,opt,name=balanced,proto3" json:"balanced,omitempty"`
-	// reads is a cumulative count, like writes. The first release does not report it.
+	// reads is a cumulative count, like writes.
 	Reads int64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
-	// cross_shard is the cumulative count of the cross-shard transactions that used the shard. Older
-	// releases leave it at 0.
+	// cross_shard is the cumulative count of the cross-shard transactions that used the shard.
 	CrossShard int64 `protobuf:"varint,7,opt,name=cross_shard,json=crossShard,proto3" json:"cross_shard,omitempty"`
-	// total_bytes is the size including history. empty means that the shard has no current keys. Older
-	// releases set neither.
+	// total_bytes is the size including history. empty means that the shard has no current keys.
 	TotalBytes int64 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	Empty      bool  `protobuf:"varint,9,opt,name=empty,proto3" json:"empty,omitempty"`
 	// written_bytes is the cumulative size of the writes.
@@ -1637,7 +1633,6 @@ type ShardLoad struct {
 	Boundaries []*LoadBoundary `protobuf:"bytes,11,rep,name=boundaries,proto3" json:"boundaries,omitempty"`
 	Obstacle   string          `protobuf:"bytes,12,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	// wait_micros is the cumulative time in which writes had to wait for the shard's serial stages.
-	// Older releases send 0.
 	WaitMicros    int64 `protobuf:"varint,13,opt,name=wait_micros,json=waitMicros,proto3" json:"wait_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

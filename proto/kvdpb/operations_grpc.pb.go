@@ -34,7 +34,8 @@ const (
 // Loads lets the sequencer's member collect load reports, from which it decides on splits and
 // ownership transfers. It is served on the peer port.
 type LoadsClient interface {
-	// Report returns Sections.load. Members call it only below cluster level 11.
+	// Report returns Sections.load. Members call it only at cluster level 10, because b92cf3ee does
+	// not serve Reports.
 	Report(ctx context.Context, in *LoadRequest, opts ...grpc.CallOption) (*LoadReport, error)
 	// Pass runs the balancer immediately and carries out its decisions. It fails with Aborted on a
 	// member that is not the sequencer.
@@ -128,7 +129,8 @@ func (c *loadsClient) ListOperations(ctx context.Context, in *ListOperationsRequ
 // Loads lets the sequencer's member collect load reports, from which it decides on splits and
 // ownership transfers. It is served on the peer port.
 type LoadsServer interface {
-	// Report returns Sections.load. Members call it only below cluster level 11.
+	// Report returns Sections.load. Members call it only at cluster level 10, because b92cf3ee does
+	// not serve Reports.
 	Report(context.Context, *LoadRequest) (*LoadReport, error)
 	// Pass runs the balancer immediately and carries out its decisions. It fails with Aborted on a
 	// member that is not the sequencer.

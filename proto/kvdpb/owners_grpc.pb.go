@@ -26,8 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Owners tells a member who owns the shards. It is served on the peer port. Members of older
-// releases do not implement it, and learn owners only from their replicas and from redirects.
+// Owners tells a member who owns the shards. It is served on the peer port.
 type OwnersClient interface {
 	Announce(ctx context.Context, in *AnnounceRequest, opts ...grpc.CallOption) (*AnnounceResponse, error)
 }
@@ -54,8 +53,7 @@ func (c *ownersClient) Announce(ctx context.Context, in *AnnounceRequest, opts .
 // All implementations must embed UnimplementedOwnersServer
 // for forward compatibility.
 //
-// Owners tells a member who owns the shards. It is served on the peer port. Members of older
-// releases do not implement it, and learn owners only from their replicas and from redirects.
+// Owners tells a member who owns the shards. It is served on the peer port.
 type OwnersServer interface {
 	Announce(context.Context, *AnnounceRequest) (*AnnounceResponse, error)
 	mustEmbedUnimplementedOwnersServer()

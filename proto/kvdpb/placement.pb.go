@@ -1129,8 +1129,8 @@ type PlacementInit struct {
 	CompactRevision int64 `protobuf:"varint,71,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// auth holds the users and roles of a cluster that is restored from a snapshot file.
 	Auth *AuthState `protobuf:"bytes,72,opt,name=auth,proto3" json:"auth,omitempty"`
-	// level is the initial compatibility level of a tenant, or of a cluster that was converted from
-	// etcd. Other clusters start at level 0. Since level 4.
+	// level is the initial compatibility level. A cluster that starts below level 10 rises to at
+	// least that level before it serves. Since level 4.
 	Level uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
 	// incarnation is the incarnation ID of a cluster that starts at level 7 or above.
 	Incarnation uint64 `protobuf:"fixed64,74,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -2293,8 +2293,7 @@ type LastWriteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// unix_millis is 0 if it is unknown, or if no outage preceded that term.
 	UnixMillis int64 `protobuf:"varint,1,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
-	// incarnation identifies the member's current run. Older releases send none of the following
-	// fields.
+	// incarnation identifies the member's current run.
 	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// previous_run_millis is when the member's previous run last wrote to its Raft log, or 0.
 	PreviousRunMillis int64 `protobuf:"varint,3,opt,name=previous_run_millis,json=previousRunMillis,proto3" json:"previous_run_millis,omitempty"`

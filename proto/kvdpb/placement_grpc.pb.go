@@ -38,13 +38,13 @@ type PlacementClient interface {
 	// CaughtUp returns once this member has applied all changes that had finished before the call.
 	CaughtUp(ctx context.Context, in *CaughtUpRequest, opts ...grpc.CallOption) (*CaughtUpResponse, error)
 	// Remove is like Update with a RemoveMember command, but the owner checks that the removal is
-	// safe, unless it is forced. Older releases do not implement it.
+	// safe, unless it is forced.
 	Remove(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*PlacementResult, error)
 	// Level reports the compatibility levels that this member supports, and marks its data directory
 	// if requested. It fails with FailedPrecondition while the cluster's level is held back.
 	Level(ctx context.Context, in *LevelRequest, opts ...grpc.CallOption) (*LevelReport, error)
 	// LastWrite reports the latest time at which this member may have stored a write before an
-	// outage. Since level 5.
+	// outage.
 	LastWrite(ctx context.Context, in *LastWriteRequest, opts ...grpc.CallOption) (*LastWriteResponse, error)
 }
 
@@ -118,13 +118,13 @@ type PlacementServer interface {
 	// CaughtUp returns once this member has applied all changes that had finished before the call.
 	CaughtUp(context.Context, *CaughtUpRequest) (*CaughtUpResponse, error)
 	// Remove is like Update with a RemoveMember command, but the owner checks that the removal is
-	// safe, unless it is forced. Older releases do not implement it.
+	// safe, unless it is forced.
 	Remove(context.Context, *RemoveMemberRequest) (*PlacementResult, error)
 	// Level reports the compatibility levels that this member supports, and marks its data directory
 	// if requested. It fails with FailedPrecondition while the cluster's level is held back.
 	Level(context.Context, *LevelRequest) (*LevelReport, error)
 	// LastWrite reports the latest time at which this member may have stored a write before an
-	// outage. Since level 5.
+	// outage.
 	LastWrite(context.Context, *LastWriteRequest) (*LastWriteResponse, error)
 	mustEmbedUnimplementedPlacementServer()
 }

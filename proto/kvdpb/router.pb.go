@@ -383,8 +383,7 @@ func (x *ScanChunk) GetKvs() []byte {
 type DescribeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []uint64               `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
-	// brief omits sizes and key counts, which are the most expensive fields. Older releases report
-	// them anyway.
+	// brief omits sizes and key counts, which are the most expensive fields.
 	Brief         bool `protobuf:"varint,2,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -508,7 +507,7 @@ type ReplicaStatus struct {
 	// awaited_keys is set by an owner whose writes are blocked by undecided cross-shard transactions.
 	// It holds encoded keys of the shards that have to report the outcomes.
 	AwaitedKeys [][]byte `protobuf:"bytes,20,rep,name=awaited_keys,json=awaitedKeys,proto3" json:"awaited_keys,omitempty"`
-	// damaged is set if the replica has found corrupt data in its store. Older releases never set it.
+	// damaged is set if the replica has found corrupt data in its store.
 	Damaged       bool `protobuf:"varint,21,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -50,10 +50,9 @@ type ShardsClient interface {
 	// have passed their point of no return.
 	CancelSplits(ctx context.Context, in *CancelSplitsRequest, opts ...grpc.CallOption) (*CancelSplitsResponse, error)
 	// Children lists the children of a prefix in one shard. It fails with Aborted in the same cases
-	// as Scan. Older releases do not implement it.
+	// as Scan.
 	Children(ctx context.Context, in *ChildrenRequest, opts ...grpc.CallOption) (*ChildrenResponse, error)
-	// Versions lists the versions of one key. It fails with Aborted in the same cases as Scan. Older
-	// releases do not implement it.
+	// Versions lists the versions of one key. It fails with Aborted in the same cases as Scan.
 	Versions(ctx context.Context, in *ShardVersionsRequest, opts ...grpc.CallOption) (*HistoryVersionsResponse, error)
 }
 
@@ -166,10 +165,9 @@ type ShardsServer interface {
 	// have passed their point of no return.
 	CancelSplits(context.Context, *CancelSplitsRequest) (*CancelSplitsResponse, error)
 	// Children lists the children of a prefix in one shard. It fails with Aborted in the same cases
-	// as Scan. Older releases do not implement it.
+	// as Scan.
 	Children(context.Context, *ChildrenRequest) (*ChildrenResponse, error)
-	// Versions lists the versions of one key. It fails with Aborted in the same cases as Scan. Older
-	// releases do not implement it.
+	// Versions lists the versions of one key. It fails with Aborted in the same cases as Scan.
 	Versions(context.Context, *ShardVersionsRequest) (*HistoryVersionsResponse, error)
 	mustEmbedUnimplementedShardsServer()
 }
@@ -392,7 +390,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Gets serves Sections.cpu_share on the peer port. Members call it only below cluster level 11.
+// Gets serves Sections.cpu_share on the peer port. Members call it only at cluster level 10,
+// because b92cf3ee does not serve Reports.
 type GetsClient interface {
 	// Capacity reports this member's use of CPU.
 	Capacity(ctx context.Context, in *GetsCapacityRequest, opts ...grpc.CallOption) (*GetsCapacityResponse, error)
@@ -420,7 +419,8 @@ func (c *getsClient) Capacity(ctx context.Context, in *GetsCapacityRequest, opts
 // All implementations must embed UnimplementedGetsServer
 // for forward compatibility.
 //
-// Gets serves Sections.cpu_share on the peer port. Members call it only below cluster level 11.
+// Gets serves Sections.cpu_share on the peer port. Members call it only at cluster level 10,
+// because b92cf3ee does not serve Reports.
 type GetsServer interface {
 	// Capacity reports this member's use of CPU.
 	Capacity(context.Context, *GetsCapacityRequest) (*GetsCapacityResponse, error)

@@ -29,7 +29,7 @@ type SeatsReportRequest struct {
 	Newest bool `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
 	// brief omits usage statistics and URLs.
 	Brief bool `protobuf:"varint,3,opt,name=brief,proto3" json:"brief,omitempty"`
-	// sender describes the calling host. Older releases do not send it.
+	// sender describes the calling host.
 	Sender *HostFacts `protobuf:"bytes,30,opt,name=sender,proto3" json:"sender,omitempty"`
 	// check_certificates asks for certificate_warnings.
 	CheckCertificates bool `protobuf:"varint,31,opt,name=check_certificates,json=checkCertificates,proto3" json:"check_certificates,omitempty"`
@@ -105,7 +105,7 @@ func (x *SeatsReportRequest) GetCheckCertificates() bool {
 type SeatsReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Seats []*SeatReport          `protobuf:"bytes,1,rep,name=seats,proto3" json:"seats,omitempty"`
-	// host describes the responding host. Older releases do not send it.
+	// host describes the responding host.
 	Host *HostFacts `protobuf:"bytes,30,opt,name=host,proto3" json:"host,omitempty"`
 	// certificate_warnings are the problems with this host's files in --tenant-cert-dir, by tenant number.
 	CertificateWarnings map[uint32]string `protobuf:"bytes,31,rep,name=certificate_warnings,json=certificateWarnings,proto3" json:"certificate_warnings,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -201,7 +201,7 @@ type HostFacts struct {
 	// tenant_domain is --tenant-domain, and tenant_ports is the number of ports in --tenant-ports.
 	TenantDomain string `protobuf:"bytes,2,opt,name=tenant_domain,json=tenantDomain,proto3" json:"tenant_domain,omitempty"`
 	TenantPorts  uint32 `protobuf:"varint,3,opt,name=tenant_ports,json=tenantPorts,proto3" json:"tenant_ports,omitempty"`
-	// first_tenant_port is where --tenant-ports begins; 0 from older releases.
+	// first_tenant_port is where --tenant-ports begins.
 	FirstTenantPort uint32 `protobuf:"varint,160,opt,name=first_tenant_port,json=firstTenantPort,proto3" json:"first_tenant_port,omitempty"`
 	// now_unix is the host's wall clock, in seconds.
 	NowUnix       int64 `protobuf:"varint,4,opt,name=now_unix,json=nowUnix,proto3" json:"now_unix,omitempty"`

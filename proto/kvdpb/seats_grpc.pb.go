@@ -30,7 +30,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Seats lets hosts query each other about their tenant members (seats). It is served on the peer
-// port. Since level 4.
+// port.
 type SeatsClient interface {
 	Report(ctx context.Context, in *SeatsReportRequest, opts ...grpc.CallOption) (*SeatsReportResponse, error)
 	// Look reports how far each voter in the Raft groups of the given tenants counts toward quorum.
@@ -102,7 +102,7 @@ type Seats_CarryClient = grpc.BidiStreamingClient[SeatsCarryRequest, CarriedByte
 // for forward compatibility.
 //
 // Seats lets hosts query each other about their tenant members (seats). It is served on the peer
-// port. Since level 4.
+// port.
 type SeatsServer interface {
 	Report(context.Context, *SeatsReportRequest) (*SeatsReportResponse, error)
 	// Look reports how far each voter in the Raft groups of the given tenants counts toward quorum.

@@ -1320,7 +1320,7 @@ type HistoryRequest struct {
 	// exact is Standby.exact. Up to that revision, changes may be missing before the events.
 	Exact  int64           `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
 	Events []*HistoryEvent `protobuf:"bytes,6,rep,name=events,proto3" json:"events,omitempty"`
-	// hash asks for a checksum of the shard. The request must have no events. Since level 8.
+	// hash asks for a checksum of the shard. The request must have no events.
 	Hash          *HistoryHash `protobuf:"bytes,7,opt,name=hash,proto3" json:"hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1588,9 +1588,10 @@ type StandbyStatus struct {
 	Origin *StandbyOrigin `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`
 	// now_ms is the current time on the responding member's clock.
 	NowMs int64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
-	// capabilities is set by the method Status, except in older releases.
+	// capabilities is set by the method Status, except by a migration's source that runs an older
+	// release.
 	Capabilities *MigrationCapabilities `protobuf:"bytes,6,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
-	// incarnation is the cluster's incarnation ID, or 0 below level 7.
+	// incarnation is the cluster's incarnation ID, or 0 for a migration's source below level 7.
 	Incarnation uint64 `protobuf:"fixed64,7,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// restored is set if a backup was restored into the running cluster.
 	Restored      *StandbyOrigin `protobuf:"bytes,8,opt,name=restored,proto3" json:"restored,omitempty"`
@@ -1875,7 +1876,7 @@ type StandbyWrite struct {
 	// standby must have reached.
 	After int64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
 	// compacted is the source's compaction revision, or 0. The standby compacts there too, if it has
-	// reached that revision. Older releases ignore it.
+	// reached that revision.
 	Compacted     int64 `protobuf:"varint,6,opt,name=compacted,proto3" json:"compacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2012,7 +2013,7 @@ type StandbyUsersRequest struct {
 	// users need not include the token secret, which the standby generates.
 	Users *AuthState `protobuf:"bytes,2,opt,name=users,proto3" json:"users,omitempty"`
 	// keep_auth asks a secured standby to keep its own users if the source has authentication
-	// disabled. It is ignored below level 7.
+	// disabled.
 	KeepAuth      bool `protobuf:"varint,3,opt,name=keep_auth,json=keepAuth,proto3" json:"keep_auth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -138,7 +138,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LargeHistories is Histories for a request that does not fit into one message. Since level 5.
+// LargeHistories is Histories for a request that does not fit into one message.
 type LargeHistoriesClient interface {
 	// Write receives one request as a stream of messages that differ only in their events.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[HistoryRequest, HistoryAnswer], error)
@@ -169,7 +169,7 @@ type LargeHistories_WriteClient = grpc.ClientStreamingClient[HistoryRequest, His
 // All implementations must embed UnimplementedLargeHistoriesServer
 // for forward compatibility.
 //
-// LargeHistories is Histories for a request that does not fit into one message. Since level 5.
+// LargeHistories is Histories for a request that does not fit into one message.
 type LargeHistoriesServer interface {
 	// Write receives one request as a stream of messages that differ only in their events.
 	Write(grpc.ClientStreamingServer[HistoryRequest, HistoryAnswer]) error
@@ -628,7 +628,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // RestoreAdmin loads a backup into a running, empty cluster, which is a standby in the meantime. It
-// is served on the client port. Since level 8.
+// is served on the client port.
 type RestoreAdminClient interface {
 	// Begin closes an empty cluster to clients, or takes over an unfinished restore of the same data.
 	Begin(ctx context.Context, in *RestoreBeginRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
@@ -696,7 +696,7 @@ func (c *restoreAdminClient) Finish(ctx context.Context, in *RestoreFinishReques
 // for forward compatibility.
 //
 // RestoreAdmin loads a backup into a running, empty cluster, which is a standby in the meantime. It
-// is served on the client port. Since level 8.
+// is served on the client port.
 type RestoreAdminServer interface {
 	// Begin closes an empty cluster to clients, or takes over an unfinished restore of the same data.
 	Begin(context.Context, *RestoreBeginRequest) (*StandbyStatus, error)

@@ -1377,7 +1377,7 @@ type StatusResponse struct {
 	FaultTolerance *FaultTolerance `protobuf:"bytes,50,opt,name=fault_tolerance,json=faultTolerance,proto3,oneof" json:"fault_tolerance,omitempty"`
 	// removals lists the members that are being removed. They are not included in members.
 	Removals []*MemberRemoval `protobuf:"bytes,60,rep,name=removals,proto3" json:"removals,omitempty"`
-	// incarnation tells the cluster from others with the same cluster ID. It is 0 below level 7.
+	// incarnation tells the cluster from others with the same cluster ID.
 	Incarnation uint64 `protobuf:"fixed64,61,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// capacity is missing for a tenant, and if too few members have reported their disks.
 	Capacity *StoreCapacity `protobuf:"bytes,70,opt,name=capacity,proto3,oneof" json:"capacity,omitempty"`
@@ -2005,8 +2005,7 @@ type MemberStatus struct {
 	Up bool `protobuf:"varint,4,opt,name=up,proto3" json:"up,omitempty"`
 	// seconds is how long the member has been up or down, or -1 if unknown.
 	Seconds int64 `protobuf:"varint,5,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	// version is the member's kvd version. It is empty if the member is unreachable or runs a level 0
-	// release.
+	// version is the member's kvd version. It is empty if the member is unreachable.
 	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	// report is unset if the member is down or does not respond in time. no_report then has the
 	// reason.

@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Conditions serves Sections.condition on the peer port. Members call it only below cluster level
-// 11.
+// Conditions serves Sections.condition on the peer port. Members call it only at cluster level 10,
+// because b92cf3ee does not serve Reports.
 type ConditionsClient interface {
 	// Report returns a member's report on its own state.
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*MemberReport, error)
@@ -55,8 +55,8 @@ func (c *conditionsClient) Report(ctx context.Context, in *ReportRequest, opts .
 // All implementations must embed UnimplementedConditionsServer
 // for forward compatibility.
 //
-// Conditions serves Sections.condition on the peer port. Members call it only below cluster level
-// 11.
+// Conditions serves Sections.condition on the peer port. Members call it only at cluster level 10,
+// because b92cf3ee does not serve Reports.
 type ConditionsServer interface {
 	// Report returns a member's report on its own state.
 	Report(context.Context, *ReportRequest) (*MemberReport, error)

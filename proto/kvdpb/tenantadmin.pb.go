@@ -1032,7 +1032,7 @@ type SeatReport struct {
 	Fenced bool `protobuf:"varint,160,opt,name=fenced,proto3" json:"fenced,omitempty"`
 	// standby_problem says that the tenant is a standby that is behind or has diverged.
 	StandbyProblem string `protobuf:"bytes,161,opt,name=standby_problem,json=standbyProblem,proto3" json:"standby_problem,omitempty"`
-	// auth_enabled means that the tenant has enabled authentication. Older releases never set it.
+	// auth_enabled means that the tenant has enabled authentication.
 	AuthEnabled bool     `protobuf:"varint,190,opt,name=auth_enabled,json=authEnabled,proto3" json:"auth_enabled,omitempty"`
 	ClientUrls  []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	// asleep means that the tenant has no clients and sends heartbeats less often.

@@ -88,7 +88,7 @@ const (
 	PartReply_PENDING   PartReply_Outcome = 0
 	PartReply_COMMITTED PartReply_Outcome = 1
 	PartReply_ABORTED   PartReply_Outcome = 2
-	// STAGED: this shard has logged its part of a commit group. Since level 6.
+	// STAGED: this shard has logged its part of a commit group.
 	PartReply_STAGED PartReply_Outcome = 3
 )
 
@@ -464,8 +464,8 @@ func (x *EndedPut) GetLease() int64 {
 	return 0
 }
 
-// Prepared is a transaction's part in a shard other than its anchor. It exists from the prepare
-// step until the decision is applied.
+// Prepared is a transaction's logged part in one shard. It exists until the decision is applied. A
+// part without staged is from an anchor commit in old data, in a shard other than the anchor.
 type Prepared struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txn   []byte                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
@@ -1179,7 +1179,7 @@ type PartRequest_Touch struct {
 }
 
 type PartRequest_Acquire struct {
-	// The remaining steps are sent to other members since level 9.
+	// The remaining steps belong to the parallel commit.
 	Acquire *PartAcquire `protobuf:"bytes,13,opt,name=acquire,proto3,oneof"`
 }
 
@@ -1549,7 +1549,7 @@ func (x *GroupTxnReply) GetHeadsOnly() bool {
 // group, the step counts as a PartInquire.
 type PartStage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// anchor and participants are as in Prepared.
+	// anchor and participants are as in Prepared. Only b92cf3ee sends participants.
 	Anchor       []byte        `protobuf:"bytes,1,opt,name=anchor,proto3" json:"anchor,omitempty"`
 	Participants []*KeySpan    `protobuf:"bytes,2,rep,name=participants,proto3" json:"participants,omitempty"`
 	Writes       *StagedWrites `protobuf:"bytes,3,opt,name=writes,proto3" json:"writes,omitempty"`
@@ -1557,8 +1557,8 @@ type PartStage struct {
 	Transactions uint32 `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"`
 	// joined is how many of those are single-shard writes. It serves only for statistics.
 	Joined uint32 `protobuf:"varint,5,opt,name=joined,proto3" json:"joined,omitempty"`
-	// packed_participants is as in Prepared. It is sent only if the shard has replied with
-	// accepts_packed. Since level 10.
+	// packed_participants is as in Prepared. b92cf3ee sends it only if the shard has replied with
+	// accepts_packed.
 	PackedParticipants []byte `protobuf:"bytes,6,opt,name=packed_participants,json=packedParticipants,proto3" json:"packed_participants,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -1867,7 +1867,7 @@ type PartScan struct {
 	Descending bool  `protobuf:"varint,6,opt,name=descending,proto3" json:"descending,omitempty"`
 	CountOnly  bool  `protobuf:"varint,7,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
 	// bulk_delete counts the keys for a BulkDelete with this lease, and fails if they are too many to
-	// delete in one revision. Since level 5.
+	// delete in one revision.
 	BulkDelete    bool  `protobuf:"varint,8,opt,name=bulk_delete,json=bulkDelete,proto3" json:"bulk_delete,omitempty"`
 	Lease         int64 `protobuf:"varint,9,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1967,7 +1967,7 @@ func (x *PartScan) GetLease() int64 {
 	return 0
 }
 
-// PartPrepare writes the part into the shard's log.
+// PartPrepare was a step of the anchor commit. No member sends it.
 type PartPrepare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prepared      *Prepared              `protobuf:"bytes,1,opt,name=prepared,proto3" json:"prepared,omitempty"`
@@ -2012,7 +2012,7 @@ func (x *PartPrepare) GetPrepared() *Prepared {
 	return nil
 }
 
-// PartCommit is sent to the anchor. It assigns the transaction's revision and commits it.
+// PartCommit was a step of the anchor commit. No member sends it.
 type PartCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// record has no revision yet.
@@ -2227,8 +2227,7 @@ type PartInquire struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// record identifies the transaction's anchor and participants.
 	Record *TxnRecord `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
-	// force is set if the coordinator itself sends the inquiry, so the anchor need not wait for the
-	// coordinator's latch.
+	// force belonged to the anchor commit. No member sets it.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2372,7 +2371,7 @@ type PartReply struct {
 	// more means that another page follows.
 	More  bool  `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	Count int64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// revision is the revision that a commit was assigned, or that an inquiry found.
+	// revision is the revision that a PartSubmit was assigned, or that an inquiry found.
 	Revision int64             `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	Outcome  PartReply_Outcome `protobuf:"varint,6,opt,name=outcome,proto3,enum=kvdpb.PartReply_Outcome" json:"outcome,omitempty"`
 	// leases lists those of a latch step's leases that keys can be attached to.
@@ -2381,11 +2380,10 @@ type PartReply struct {
 	// latches gets a larger one.
 	Floor int64 `protobuf:"varint,21,opt,name=floor,proto3" json:"floor,omitempty"`
 	// horizon is set with ABORTED in the reply to an inquiry. The transaction did not commit above
-	// this revision, but may have committed at or below it and been forgotten. Releases that do not
-	// set the field cannot distinguish a forgotten commit from an abort.
+	// this revision, but may have committed at or below it and been forgotten.
 	Horizon *int64 `protobuf:"varint,22,opt,name=horizon,proto3,oneof" json:"horizon,omitempty"`
 	// The reply to a PartAcquire has one element in txns for each transaction, the shard's first key
-	// and generation, and floor. Since level 9.
+	// and generation, and floor.
 	Txns       []*GroupTxnReply `protobuf:"bytes,23,rep,name=txns,proto3" json:"txns,omitempty"`
 	FirstKey   []byte           `protobuf:"bytes,24,opt,name=first_key,json=firstKey,proto3" json:"first_key,omitempty"`
 	Generation uint64           `protobuf:"varint,25,opt,name=generation,proto3" json:"generation,omitempty"`
@@ -2394,8 +2392,8 @@ type PartReply struct {
 	Busy bool `protobuf:"varint,26,opt,name=busy,proto3" json:"busy,omitempty"`
 	// missing_leases lists the leases of a PartProbe that do not exist.
 	MissingLeases []int64 `protobuf:"varint,27,rep,packed,name=missing_leases,json=missingLeases,proto3" json:"missing_leases,omitempty"`
-	// accepts_packed, in the reply to a PartAcquire, means that the shard's log is at level 10, so
-	// that its part may have packed_participants.
+	// accepts_packed, in the reply to a PartAcquire, means that the shard's part may have
+	// packed_participants. It is always set, and only b92cf3ee reads it.
 	AcceptsPacked bool `protobuf:"varint,28,opt,name=accepts_packed,json=acceptsPacked,proto3" json:"accepts_packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2545,7 +2543,7 @@ type PartValue struct {
 	Mod     int64                  `protobuf:"varint,4,opt,name=mod,proto3" json:"mod,omitempty"`
 	Version int64                  `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	Lease   int64                  `protobuf:"varint,6,opt,name=lease,proto3" json:"lease,omitempty"`
-	// omitted means that the reply to a latch was too large to include the value. Since level 5.
+	// omitted means that the reply to a latch was too large to include the value.
 	Omitted       bool `protobuf:"varint,7,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

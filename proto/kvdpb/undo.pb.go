@@ -370,15 +370,13 @@ type UndoRequest struct {
 	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// written_by_undo touches only the keys whose last change up to until was made by an undo.
 	WrittenByUndo bool `protobuf:"varint,7,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
-	// key, if set, selects exactly this key, and prefix is ignored. Older releases ignore key, so
-	// also set prefix to a value that matches no key.
+	// key, if set, selects exactly this key, and prefix is ignored.
 	Key []byte `protobuf:"bytes,8,opt,name=key,proto3" json:"key,omitempty"`
-	// with_leased also reverts and deletes keys that are attached to a live lease. By default they are
-	// skipped, because such a key can be a lock that a client holds. Older releases never skip them.
+	// with_leased also reverts and deletes keys that are attached to a live lease. By default they
+	// are skipped, because such a key can be a lock that a client holds.
 	WithLeased bool `protobuf:"varint,9,opt,name=with_leased,json=withLeased,proto3" json:"with_leased,omitempty"`
 	// range_start and range_end, if set, select the keys as key and range_end do in etcd's
-	// DeleteRange, and prefix and key are ignored. Older releases ignore both, so also set prefix to a
-	// value that matches no key.
+	// DeleteRange, and prefix and key are ignored.
 	RangeStart    []byte `protobuf:"bytes,10,opt,name=range_start,json=rangeStart,proto3" json:"range_start,omitempty"`
 	RangeEnd      []byte `protobuf:"bytes,11,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -512,14 +510,13 @@ type UndoPlan struct {
 	Left     []*UndoNote `protobuf:"bytes,8,rep,name=left,proto3" json:"left,omitempty"`
 	// examples is a sample of the differences, with truncated values.
 	Examples []*UndoDifference `protobuf:"bytes,9,rep,name=examples,proto3" json:"examples,omitempty"`
-	// written_by_undo echoes the request's option. Older releases ignore the option and leave this
-	// unset.
+	// written_by_undo echoes the request's option.
 	WrittenByUndo bool `protobuf:"varint,10,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
 	// no_keys is set if no selected key existed at to or at until.
 	NoKeys bool `protobuf:"varint,11,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"`
-	// one_key is set if the request has a key. Older releases leave this unset.
+	// one_key is set if the request has a key.
 	OneKey bool `protobuf:"varint,12,opt,name=one_key,json=oneKey,proto3" json:"one_key,omitempty"`
-	// has_range is set if the request has a range_start. Older releases leave this unset.
+	// has_range is set if the request has a range_start.
 	HasRange      bool `protobuf:"varint,13,opt,name=has_range,json=hasRange,proto3" json:"has_range,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -186,7 +186,7 @@ type FeedReadRequest struct {
 	// max_bytes ends the response after the revision at which the keys and values reach this size.
 	// With 0, only the server's limit applies.
 	MaxBytes uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	// omit_prev means that the events need no previous values. Older releases send them anyway.
+	// omit_prev means that the events need no previous values.
 	OmitPrev      bool `protobuf:"varint,7,opt,name=omit_prev,json=omitPrev,proto3" json:"omit_prev,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -349,8 +349,7 @@ type FeedEvent struct {
 	// prev is the key's previous version. It is unset if there was none or it has been compacted.
 	Prev *FeedValue `protobuf:"bytes,9,opt,name=prev,proto3" json:"prev,omitempty"`
 	// revision_events is the number of events that the revision has in the whole key space. It is 0
-	// if the sender does not know the number, as for a cross-shard transaction. Older releases always
-	// send 0.
+	// if the sender does not know the number, as for a cross-shard transaction.
 	RevisionEvents int64 `protobuf:"varint,10,opt,name=revision_events,json=revisionEvents,proto3" json:"revision_events,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
