@@ -48,7 +48,7 @@ export interface BackupReport {
   also_included?: BackupReport
 }
 
-/** Work holds cumulative counters since the member started. Members of older releases do not report it. */
+/** Work holds cumulative counters since the member started. */
 export interface Work {
   at_micros?: string
   requests?: string
@@ -72,7 +72,6 @@ export interface MemberStatus {
   no_report?: string
   replicas?: number
   owned?: number
-  older_release?: boolean
   stop_costs?: number
   loss_costs?: number
 }
@@ -226,7 +225,7 @@ export interface Heat {
   column_seconds?: number
   observed_seconds?: string
   silent?: Silent[]
-  /** clients is set only if the request asks for it. Members of older releases report no clients. */
+  /** clients is set only if the request asks for it. */
   clients?: { address?: string, user?: string, traffic?: Traffic }[]
 }
 
@@ -237,7 +236,7 @@ export interface PaceMember { member_id: string, name?: string, lines?: PaceLine
 
 export interface Pace { all?: PaceLines, members?: PaceMember[], column_seconds?: number, silent?: Silent[] }
 
-export interface Silent { member_id: string, name?: string, why?: string, older_release?: boolean }
+export interface Silent { member_id: string, name?: string, why?: string }
 
 export interface SlowRequest {
   method?: string

@@ -212,7 +212,7 @@ export function mayStop(status: Status, member: MemberStatus): string {
 }
 
 export function version(member: MemberStatus): string {
-  return member.version ? printable(member.version) : member.older_release ? 'older' : '?'
+  return member.version ? printable(member.version) : '?'
 }
 
 export function MemberState({ member, status }: { member: MemberStatus, status: Status }) {
