@@ -45,7 +45,7 @@ function useTenants(open: boolean, page: string): boolean {
     if (!open) setAvailable(false)
     if (!open || available || inTenant()) return
     const asking = new AbortController()
-    // The call fails if the member runs an older release, or if the user is not root.
+    // The call fails if the user is not root.
     listTenants(asking.signal).then(() => setAvailable(true), () => {})
     return () => asking.abort()
   }, [open, page])

@@ -4,7 +4,7 @@ import type { Member } from './types.ts'
 let tenant = false
 let name = ''
 
-/** setTenantName stores the name that a tenant sends with its member list. Older releases send none. */
+/** setTenantName stores the name that a tenant sends with its member list. */
 export function setTenantName(sent: string | null): void {
   name = /^[a-z0-9-]{1,63}$/.test(sent ?? '') ? sent as string : ''
 }

@@ -84,7 +84,7 @@ var limits = []limit{
 	{"shard", "maxAttachments maxKeyPage", "int", 1, 4},
 	{"shard", "maxGroupBytes", "int", 64, 1 << 10},
 	{"shard/eval", "bulkFrom", "int64", 1, 512},
-	{"shard/pipeline", "answeredApart maxPassed", "int", 1, 4},
+	{"shard/pipeline", "respondApartFrom maxPassed", "int", 1, 4},
 	{"shard/pipeline", "largeWrite", "int", 64, 2 << 10},
 	{"shard/pipeline", "minPacedCommit minEntryInterval", "time.Duration", 1e3, 1e5},
 	{"shard/txn", "maxForgotten", "int", 1, 16},

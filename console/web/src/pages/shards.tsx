@@ -25,8 +25,7 @@ interface Wish { find: string, order: Order, offset: number }
 
 async function list({ find, order, offset }: Wish, signal: AbortSignal): Promise<Listed> {
   const { shards = [], total } = await call<{ shards?: Shard[], total?: number }>('shardadmin/list', { find: toBase64(typed(find)), order, offset, limit: page }, signal)
-  // A member of an older release ignores the limit and returns all shards.
-  return shards.length > page ? { shards, offset: 0, total: shards.length } : { shards, offset, total: total ?? 0 }
+  return { shards, offset, total: total ?? 0 }
 }
 
 /** typed parses the search text. An incomplete Go string literal is taken as plain text. */
