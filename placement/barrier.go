@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -21,6 +22,10 @@ import (
 // takeoverAfter is how long a member leaves the rise to a sequencer of the previous release.
 const takeoverAfter = 2*lateMemberTimeout + raiseEvery
 
+// maxTakeoverDelay limits the delay between takeovers. The delay doubles after each attempt,
+// because every election interrupts the cluster.
+const maxTakeoverDelay = 5 * time.Minute
+
 // AwaitOldest waits until this member has applied a level of at least version.Oldest.
 func (l *local) AwaitOldest(ctx context.Context) error {
 	return l.await(ctx, func(v *clusterstate.View) bool { return v.Level() >= version.Oldest })
@@ -32,36 +37,55 @@ func (r *raiser) raiseToOldest(ctx context.Context, v *clusterstate.View) error 
 	if err := r.cfg.RecordLevel(version.Oldest); err != nil {
 		return fmt.Errorf("mark the data directory with level %d: %w", version.Oldest, err)
 	}
-	incarnation := newIncarnation(version.Oldest)
-	missing := func(m MemberLevel) bool { return m.Err != nil && !m.neverJoined() }
-	if slices.ContainsFunc(r.queryLevels(ctx, v, version.Oldest), missing) && v.Level() < version.Level7 {
-		incarnation = version.MarkIncarnation(incarnation)
+	members := r.queryLevels(ctx, v, &kvdpb.LevelRequest{Stamp: uint32(version.Oldest)})
+	if v.Level() < version.Level7 && r.cfg.RecordLateMembers != nil {
+		if err := r.announceLateMembers(ctx, v, members); err != nil {
+			return err
+		}
 	}
-	return r.proposeRise(ctx, v, version.Oldest, incarnation)
+	return r.proposeRise(ctx, v, version.Oldest)
 }
 
-// newIncarnation returns a random, unmarked incarnation ID for a cluster at the given level, or 0
-// if that level has no such IDs.
+// announceLateMembers stores the list of the members that have not recorded the level, on this
+// member and on all that respond. An empty list replaces that of an earlier attempt too.
+func (r *raiser) announceLateMembers(ctx context.Context, v *clusterstate.View, members []MemberLevel) error {
+	late := &kvdpb.LateMembers{}
+	for _, m := range members {
+		if m.Err != nil && !m.neverJoined() {
+			late.Ids = append(late.Ids, m.Member.Id)
+		}
+	}
+	if err := r.cfg.RecordLateMembers(late.Ids); err != nil {
+		return fmt.Errorf("record the members that miss the rise: %w", err)
+	}
+	r.queryLevels(ctx, v, &kvdpb.LevelRequest{Late: late})
+	return nil
+}
+
+// newIncarnation returns a random incarnation ID for a cluster at the given level, or 0 if that
+// level has no such IDs.
 func newIncarnation(level version.Level) uint64 {
 	if level < version.Level7 {
 		return 0
 	}
-	for {
-		if id := 1 + rand.Uint64N(math.MaxUint64); !version.IncarnationMarked(id) {
-			return id
-		}
-	}
+	return 1 + rand.Uint64N(math.MaxUint64)
 }
 
 // runTakeover starts an election while a sequencer of the previous release keeps the cluster below
 // version.Oldest. That release waits for all members and for the setting raise-level, and accepts
 // no request to raise the level. Meanwhile, its shards would lack this member's replicas.
 func (r *raiser) runTakeover() {
-	for r.View().Level() < version.Oldest && timeutil.Sleep(r.ctx, takeoverAfter) {
-		if r.mustTakeOver() {
-			r.log.Info("placement: taking over from a leader of the previous release, to raise the cluster's level",
-				zap.Error(r.cfg.Raft.Campaign()))
+	for delay := takeoverAfter; r.View().Level() < version.Oldest && timeutil.Sleep(r.ctx, delay); {
+		if !r.mustTakeOver() {
+			continue
 		}
+		// A sequencer that cannot record the level would block all members, so record it first.
+		err := r.cfg.RecordLevel(version.Oldest)
+		if err == nil {
+			err = r.cfg.Raft.Campaign()
+		}
+		r.log.Info("placement: taking over from a leader of the previous release, to raise the cluster's level", zap.Error(err))
+		delay = min(2*delay, maxTakeoverDelay)
 	}
 }
 

@@ -54,10 +54,27 @@ func TestQuorumRaisesLevelToOldestDespiteSetting(t *testing.T) {
 				require.Equal(t, version.Oldest, v.Level())
 				require.Equal(t, version.Oldest, c.recordedLevel(id))
 				require.NotZero(t, v.Incarnation)
-				require.Equal(t, level < version.Level7, version.IncarnationMarked(v.Incarnation))
+				if level < version.Level7 && id != 3 {
+					require.Equal(t, []uint64{3}, c.lateMembers(id))
+				} else {
+					require.Empty(t, c.lateMembers(id))
+				}
 			}
 		})
 	}
+}
+
+func TestRiseWithAllMembersClearsLateMembersOfEarlierAttempt(t *testing.T) {
+	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+		c.mu.Lock()
+		c.mu.old[3] = true
+		c.mu.Unlock()
+		c.late.Store(uint64(2), []uint64{3})
+		c.restartAt(version.Level5, true, 1, 2, 3)
+		c.log.lead(1)
+		require.NoError(t, c.node(2).AwaitOldest(ctx))
+		require.Empty(t, c.lateMembers(2))
+	})
 }
 
 func TestNothingElseIsProposedBelowOldest(t *testing.T) {

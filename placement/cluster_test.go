@@ -27,6 +27,9 @@ import (
 // cluster is a set of nodes in a synctest bubble, with an in-memory log and a network that delays
 // frames and can drop them.
 type cluster struct {
+	// late maps each member to its stored list of late members.
+	late sync.Map
+
 	t     *testing.T
 	log   *fakeLog
 	start time.Time
@@ -103,6 +106,10 @@ func (c *cluster) boot(id uint64) *Node {
 				return nil
 			},
 			RecordedLevel: func() version.Level { return c.recordedLevel(id) },
+			RecordLateMembers: func(ids []uint64) error {
+				c.late.Store(id, ids)
+				return nil
+			},
 			// Each member's clock has a different origin.
 			Clock:  func() time.Duration { return time.Since(c.start) + time.Duration(id)*1000*time.Hour },
 			Logger: log.With(zap.Uint64("member", id)),
@@ -137,6 +144,13 @@ func oldestInit(t testing.TB, members int) *kvdpb.PlacementInit {
 	first := testInit(t, members)
 	first.Level = uint32(version.Oldest)
 	return first
+}
+
+// lateMembers returns the list of late members that a member has stored.
+func (c *cluster) lateMembers(id uint64) []uint64 {
+	stored, _ := c.late.Load(id)
+	ids, _ := stored.([]uint64)
+	return ids
 }
 
 func (c *cluster) recordedLevel(id uint64) version.Level {

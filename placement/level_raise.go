@@ -95,7 +95,7 @@ type Levels struct {
 func (n *Node) Levels(ctx context.Context) Levels { return n.raiser.levels(ctx, n.View()) }
 
 func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
-	l := Levels{Level: v.Level(), Members: r.queryLevels(ctx, v, version.Level0)}
+	l := Levels{Level: v.Level(), Members: r.queryLevels(ctx, v, &kvdpb.LevelRequest{})}
 	l.Next, l.HeldBack = nextLevel(v, r.cfg.RaiseTo, l.Members)
 	return l
 }
@@ -128,9 +128,8 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 	return next, ""
 }
 
-// queryLevels asks all members in parallel which compatibility levels they support. If stamp is
-// above level 0, each member also records that level in its data directory.
-func (r *raiser) queryLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
+// queryLevels sends req to all members in parallel, and returns their reports.
+func (r *raiser) queryLevels(ctx context.Context, v *clusterstate.View, req *kvdpb.LevelRequest) []MemberLevel {
 	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
 	defer cancel()
 	ids := v.Everybody()
@@ -143,7 +142,7 @@ func (r *raiser) queryLevels(ctx context.Context, v *clusterstate.View, stamp ve
 			continue
 		}
 		wg.Go(func() {
-			report, err := r.queryLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
+			report, err := r.queryLevel(ctx, a.Member, req)
 			a.Version, a.Err = report.GetVersion(), err
 			a.Newest, a.Recorded = version.Level(report.GetNewest()), version.Level(report.GetStamped())
 		})
@@ -173,8 +172,8 @@ func (r *raiser) queryLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.Lev
 	return kvdpb.NewPlacementClient(conn).Level(ctx, req)
 }
 
-// reportLevel returns this member's version and compatibility levels. If the request carries a
-// level in RecordLevel, reportLevel first records that level in the data directory.
+// reportLevel returns this member's version and compatibility levels. It first records the
+// request's level and late members, if any, in the data directory.
 func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if stamp := version.Level(req.GetStamp()); stamp > version.Level0 {
 		switch {
@@ -186,6 +185,11 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 		}
 		if err := r.cfg.RecordLevel(stamp); err != nil {
 			return nil, status.Errorf(codes.Internal, "kvd: mark the data directory: %v", err)
+		}
+	}
+	if late := req.GetLate(); late != nil && r.cfg.RecordLateMembers != nil {
+		if err := r.cfg.RecordLateMembers(late.Ids); err != nil {
+			return nil, status.Errorf(codes.Internal, "kvd: record the members that miss the rise: %v", err)
 		}
 	}
 	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(r.cfg.RecordedLevel())}, nil
@@ -253,21 +257,21 @@ func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
 
 // raiseWithAll raises the level to l.Next, after all members have recorded it.
 func (r *raiser) raiseWithAll(ctx context.Context, v *clusterstate.View, l Levels) error {
-	for i, m := range r.queryLevels(ctx, v, l.Next) {
+	for i, m := range r.queryLevels(ctx, v, &kvdpb.LevelRequest{Stamp: uint32(l.Next)}) {
 		// Skip only a member that was absent in both steps, and has not connected since.
 		if m.Err != nil && !(l.Members[i].neverJoined() && m.neverJoined() && r.neverJoined(r.View(), m.Member)) {
 			return fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
 		}
 	}
-	return r.proposeRise(ctx, v, l.Next, newIncarnation(l.Next))
+	return r.proposeRise(ctx, v, l.Next)
 }
 
 // proposeRise proposes a level for the members of v.
-func (r *raiser) proposeRise(ctx context.Context, v *clusterstate.View, level version.Level, incarnation uint64) error {
+func (r *raiser) proposeRise(ctx context.Context, v *clusterstate.View, level version.Level) error {
 	if !r.owns(v.Ownership) {
 		return errDeposed
 	}
-	rise := &kvdpb.RaiseLevel{Level: uint32(level), Members: v.Everybody(), Incarnation: incarnation}
+	rise := &kvdpb.RaiseLevel{Level: uint32(level), Members: v.Everybody(), Incarnation: newIncarnation(level)}
 	res, _, err := r.updates.proposeAs(ctx, v.Ownership.Epoch, clusterstate.Command(rise))
 	if err == nil && res.GetRejection() != kvdpb.PlacementResult_NONE {
 		err = &RejectedError{res.GetRejection(), res.GetReason()}

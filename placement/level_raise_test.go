@@ -138,7 +138,7 @@ func TestOnlyMemberThatNeverJoinedIsLeftOutOfLevelRise(t *testing.T) {
 				require.NoError(t, c.node(2).AwaitOldest(ctx))
 				require.Equal(t, tc.want, c.node(2).View().Level())
 				require.Equal(t, tc.want, c.recordedLevel(2))
-				require.Equal(t, tc.joined, version.IncarnationMarked(c.node(2).View().Incarnation))
+				require.Equal(t, tc.joined, len(c.lateMembers(2)) > 0)
 			})
 		})
 	}

@@ -29,15 +29,35 @@
 //  4. The sequencer raises the level to Oldest even if members are missing or raise-level is off.
 //     The rise needs no shard. If the sequencer runs the previous release and does not raise the
 //     level, a voter that runs this build takes its role.
-//  5. A member records the level in its data directory only at the request of a sequencer, or after
-//     the rise. By 1, a quorum of supported builds has elected that sequencer. A member that is
-//     started alone among unsupported builds thus leaves its directory usable by them.
-//  6. A member that has missed the rise applies it when it returns. For a directory below Level7,
-//     see [MarkIncarnation].
+//  5. A member records the level in its data directory only if a peer is the sequencer or has seen
+//     the rise, or if it is the sequencer itself. By 1, a quorum of supported builds has elected
+//     that sequencer. A member that is started alone among unsupported builds thus leaves its
+//     directory usable by them.
+//  6. A member that has missed the rise applies it when it returns (see "Late members").
 //  7. Without quorum, --force-new-cluster works offline at the stored level. The remaining member
 //     is then a quorum.
 //
 // The barrier is not an offline migration, because replicas have different unapplied entries, and
 // an undecided transaction depends on other shards. Members that converted their data separately
 // could diverge.
+//
+// # Late members
+//
+// Clusters with the same bootstrap flags differ only in their incarnation IDs, which exist from
+// [Level7] on. A cluster that has an ID rejects every directory below Level7 as one of another
+// cluster. A member that has missed the rise from below Level7 has such a directory too. The
+// cluster state cannot say which members those are: it has no level per member, and cannot gain a
+// field at Oldest. The members therefore keep a list in their own directories:
+//
+//  1. Before it proposes the rise, the sequencer lists the members that have not recorded Oldest.
+//     It stores the list, and has every member that responds store it too.
+//  2. A member that has the list still rejects a listed member's directory below Level7, but with
+//     a status that says that the member is late.
+//  3. The late member then records Oldest, as it would have before the rise. From then on, all
+//     members accept it, including those of the Predecessor and those that joined after the rise.
+//
+// The exception covers only the listed members, and ends when the level rises above Oldest, which
+// needs all members. Until then, a listed member's directory below Level7 is accepted even if it is
+// from an earlier cluster, because those levels store no ID that would differ. If all copies of the
+// list are lost, the late member stays rejected, and the operator replaces it.
 package version

@@ -12,7 +12,7 @@ import "fmt"
 // the placement group, and shardstate.State.Level in a shard.
 //
 // Code that proposes or sends something of a level above Oldest must check the level first. Any
-// code on a member can use placement.View.Level, and a shard's owner uses shard.Replica.Level.
+// code on a member can use clusterstate.View.Level, and a shard's owner uses shard.Replica.Level.
 //
 // docs/internals/formats.md explains how to add a level.
 type Level uint32
@@ -31,18 +31,6 @@ func Check(cluster, newest Level, member string) error {
 	}
 	return nil
 }
-
-// incarnationMark fills the low 16 bits of a marked incarnation ID.
-const incarnationMark, incarnationMask = 0x01d0, 0xffff
-
-// MarkIncarnation marks the incarnation ID of a cluster that rises from below Level7 without some
-// members that have data. Their directories have no ID, so handshakes would otherwise take them for
-// those of another cluster. The mark is part of the ID because the state at Oldest has no other
-// field for it.
-func MarkIncarnation(id uint64) uint64 { return id&^incarnationMask | incarnationMark }
-
-// IncarnationMarked reports whether an incarnation ID has the mark of [MarkIncarnation].
-func IncarnationMarked(id uint64) bool { return id&incarnationMask == incarnationMark }
 
 const (
 	// Level0 is the initial compatibility level of every cluster.

@@ -124,6 +124,9 @@ type Config struct {
 	// ForcedFrom reports whether --force-new-cluster created this cluster from the given
 	// incarnation. It may be nil.
 	ForcedFrom func(incarnation uint64) bool
+	// Late reports whether the cluster has risen from below level 7 without the given member. It
+	// may be nil.
+	Late func(member uint64) bool
 	// Open lists the full names of the gRPC methods that non-members may call. A process can call
 	// them before it has joined the cluster or knows the cluster ID.
 	Open []string

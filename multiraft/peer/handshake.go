@@ -70,6 +70,7 @@ const (
 	statusBegan
 	statusLevel
 	statusOutlived
+	statusLate
 )
 
 type hello struct {
@@ -134,6 +135,10 @@ func (e *RefusedError) TooOld() bool { return e.status == statusLevel }
 // Outlived reports whether this member was rejected because its data directory is an old image or a
 // copy: the peer has seen a later or concurrent process of the same member. See Runs.
 func (e *RefusedError) Outlived() bool { return e.status == statusOutlived }
+
+// Late reports whether the cluster has risen from below level 7 without this member. Peers accept
+// the member once its data directory records version.Oldest.
+func (e *RefusedError) Late() bool { return e.status == statusLate }
 
 // Began reports whether a Probe was rejected because the member has already run in the cluster.
 func (e *RefusedError) Began() bool { return e.status == statusBegan }

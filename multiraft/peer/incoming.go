@@ -257,7 +257,7 @@ func (m *Mesh) judge(h hello) (status uint8, reason string) {
 		// This case comes first, so that the members that --force-new-cluster has removed exit.
 		return statusRemoved, denied.Error()
 	case m.origin().differs(h.origin):
-		return statusCluster, m.originMismatch(h)
+		return m.rejectOrigin(h)
 	case denied != nil:
 		return statusNotAllowed, denied.Error()
 	}

@@ -32,8 +32,8 @@ func (m *Mesh) origin() (o origin) {
 
 // differs reports whether two directories certainly belong to different incarnations. A cluster
 // gets its ID only after all of its directories have recorded level 7, so a directory below that
-// level is not part of a cluster that has an ID. The exception is a cluster that has passed the
-// startup barrier without some members, and has marked its ID.
+// level is not part of a cluster that has an ID. A late member must record the level first (see
+// package version).
 func (o origin) differs(other origin) bool {
 	switch {
 	case !o.known || !other.known || o.incarnation == other.incarnation:
@@ -41,7 +41,7 @@ func (o origin) differs(other origin) bool {
 	case o.incarnation != 0 && other.incarnation != 0:
 		return true
 	}
-	return min(o.level, other.level) < version.Level7 && !version.IncarnationMarked(max(o.incarnation, other.incarnation))
+	return min(o.level, other.level) < version.Level7
 }
 
 // unrelated reports whether a directory was never part of this cluster. Such a member must not be
@@ -58,11 +58,20 @@ func (o origin) String() string {
 	return formatID(o.incarnation)
 }
 
-func (m *Mesh) originMismatch(h hello) string {
-	return fmt.Sprintf("cluster incarnation mismatch: member %016x has %v, and member %016x has %v. "+
+// rejectOrigin returns the status and the reason for a peer whose origin differs.
+func (m *Mesh) rejectOrigin(h hello) (status uint8, reason string) {
+	if h.origin.incarnation == 0 && m.cfg.Late != nil && m.cfg.Late(h.from) {
+		return statusLate, fmt.Sprintf("the cluster has risen to level %d while member %016x was down. "+
+			"The member catches up automatically if it runs kvd %s", version.Oldest, h.from, version.Version)
+	}
+	reason = fmt.Sprintf("cluster incarnation mismatch: member %016x has %v, and member %016x has %v. "+
 		"Their data directories belong to different clusters with the same cluster ID. "+
 		"Keep both directories, and check that each member has the right volume (see docs/recovery.md#members-started-without-their-volumes)",
 		m.cfg.MemberID, m.origin(), h.from, h.origin)
+	if h.origin.incarnation == 0 && h.origin.level < version.Level7 {
+		reason += ". If the member was only down during an upgrade, see docs/upgrades.md#upgrade-from-an-older-release"
+	}
+	return statusCluster, reason
 }
 
 func appendOrigin(dst []byte, o origin) []byte {

@@ -12,11 +12,6 @@ import (
 )
 
 func TestOnlyMembersOfOneIncarnationConnect(t *testing.T) {
-	marked := origin{known: true, incarnation: version.MarkIncarnation(1 << 20), level: version.Oldest}
-	require.False(t, marked.differs(origin{known: true}), "a member that has missed the rise")
-	require.False(t, origin{known: true}.differs(marked))
-	require.True(t, marked.differs(origin{known: true, incarnation: 2, level: version.Oldest}))
-
 	ours := origin{known: true, incarnation: 1, level: version.Level7}
 	for name, c := range map[string]struct {
 		theirs   origin
@@ -69,5 +64,28 @@ func TestRemovalDoesNotApplyToAnUnrelatedIncarnation(t *testing.T) {
 	} {
 		got, reason := m.judge(hello{version: protocolVersion, cluster: m.cfg.ClusterID, from: 2, to: 1, level: version.Newest, origin: theirs})
 		require.Equal(t, want, got, "%v: %s", theirs, reason)
+	}
+}
+
+func TestOnlyListedMemberWithoutIncarnationIsToldThatItIsLate(t *testing.T) {
+	const late, other = 2, 3
+	m := newTestNet(t).member(1, func(c *Config) {
+		c.Origin = func() (uint64, version.Level) { return 1, version.Oldest }
+		c.Late = func(member uint64) bool { return member == late }
+	})
+	m.Handle(ChannelRaft, ignore)
+	for name, c := range map[string]struct {
+		from   uint64
+		theirs origin
+		want   uint8
+	}{
+		"late member":                   {late, origin{known: true, level: version.Level5}, statusLate},
+		"after it has recorded a level": {late, origin{known: true, level: version.Oldest}, statusOK},
+		"with another incarnation":      {late, origin{known: true, level: version.Oldest, incarnation: 2}, statusCluster},
+		"member that is not listed":     {other, origin{known: true, level: version.Level5}, statusCluster},
+	} {
+		got, reason := m.judge(hello{version: protocolVersion, channel: ChannelRaft, cluster: m.cfg.ClusterID, from: c.from, to: 1,
+			level: version.Newest, origin: c.theirs})
+		require.Equal(t, c.want, got, "%s: %s", name, reason)
 	}
 }
