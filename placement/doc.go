@@ -9,7 +9,7 @@
 //   - [Machine] is the raft state machine. It persists the state and publishes immutable snapshots
 //     (views) of it.
 //   - Package clusterstate is the state itself. Package sequencer assigns revisions and contains
-//     each member's sequencer client. Packages scheduling and balance decide the cluster's
+//     each member's sequencer client. Packages scheduler and balance decide the cluster's
 //     automatic operations. All four are pure.
 //
 // # Code layout
@@ -25,7 +25,7 @@
 //   - groupKeeper (group.go, extra_voters.go): maintains the group's raft membership.
 //   - leaving (leave.go) and leaderWatch (leader.go): track which members are shutting down, and
 //     whether the leader is reachable.
-//   - raiser, scheduler and historyKeeper: raise the compatibility level (level_raise.go,
+//   - raiser, schedulerLoop and historyKeeper: raise the compatibility level (level_raise.go,
 //     barrier.go), start replica changes, and record revision timestamps.
 //
 // These components sleep until the view changes, a connection is lost or the sequencer gets a

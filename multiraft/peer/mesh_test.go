@@ -189,7 +189,8 @@ func TestANewConnectionReplacesTheOldOne(t *testing.T) {
 		c, err := net.Dial("tcp", strings.TrimPrefix(n.addresses(1)[0], "http://"))
 		require.NoError(t, err)
 		t.Cleanup(func() { c.Close() })
-		_, err = c.Write(appendFrame(appendHello(nil, hello{version: protocolVersion, channel: ChannelRequest, cluster: testCluster, from: 7, to: 1, level: version.Newest}),
+		_, err = c.Write(appendFrame(appendHello(nil, hello{version: protocolVersion, channel: ChannelRequest, cluster: testCluster,
+			from: 7, to: 1, level: version.Newest}),
 			frameData, []byte{payload}))
 		require.NoError(t, err)
 		return c

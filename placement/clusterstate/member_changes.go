@@ -124,8 +124,8 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 }
 
 // replicaID returns the placement group replica ID for the next new member. Below compatibility
-// level 1, this may be the ID of a removed member's replica, which raft rejects. Package placement
-// works around that by using up such IDs with dummy members (see spent_replica_ids.go).
+// level 1, this may be the ID of a removed member's replica, which Raft rejects. The operator must
+// then add the member again (see "Notes on old data" in docs/internals/formats.md).
 func (s *State) replicaID() uint64 {
 	next := max(s.Elastic.NextReplica, 1)
 	for _, all := range []map[uint64]*kvdpb.Member{s.Members, s.Elastic.departing} {

@@ -54,7 +54,7 @@ const followsLane = 0x80
 type verdict uint8
 
 const (
-	// answered means success. Answer.first and Response.stamp are valid.
+	// answered means success. Response.first and Response.stamp are valid.
 	answered verdict = iota
 	// notServing means that the responding member has claimed the sequencer role, in the epoch
 	// stamp.SeqEpoch, but is not serving yet.

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/datadir"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -65,6 +66,24 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		checkContents(t, &cluster.Cluster{Members: c.Members[late : late+1]}, build, f)
 		checkFinished(t, c, build)
 	})
+	t.Run("in a later cluster", func(t *testing.T) { checkRejected(t, build, f, late) })
+}
+
+// checkRejected checks that a new cluster with the same flags rejects a member's old directory.
+func checkRejected(t *testing.T, build steady.Build, f fixture, member int) {
+	c := trio(t, build, f.level(t))
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
+	m, old := c.Members[member], t.TempDir()
+	require.NoError(t, m.Kill())
+	f.unpack(t, old)
+	data := filepath.Join(m.Dir, "data")
+	require.NoError(t, os.RemoveAll(data))
+	require.NoError(t, os.Rename(filepath.Join(old, m.Name, "data"), data))
+	require.NoError(t, m.Start())
+	require.NoError(t, m.WaitLog(testcluster.Context(t), "cluster incarnation mismatch"))
+	identity, err := datadir.Look(data)
+	require.NoError(t, err)
+	require.Equal(t, f.level(t), identity.Level)
 }
 
 // checkRisen checks that members which serve clients have reached level 10. Neither a missing
@@ -176,7 +195,7 @@ func awaitSettled(t *testing.T, c *cluster.Cluster, kvctl string) (shards []clus
 	return shards
 }
 
-// firstTrioPort begins the ports between those of package loopback and Linux's ephemeral ports.
+// firstTrioPort begins the ports between those of package testutil and Linux's ephemeral ports.
 const firstTrioPort = 32000
 
 // trio creates three members without starting them. The data stores the members' URLs, so each
