@@ -34,7 +34,7 @@ const (
 
 // Identity is the content of a data directory's identity file (kvd.json). It says which member of
 // which cluster the directory belongs to. For a given member, only Level, Left, Incarnation,
-// PeerURLs and ForcedFrom change after it is written.
+// PeerURLs, ForcedFrom and LateMembers change after it is written.
 type Identity struct {
 	// Format is the version of the layout.
 	Format int `json:"format"`
@@ -60,6 +60,9 @@ type Identity struct {
 	PeerURLs    []string `json:"peer_urls,omitempty"`
 	// ForcedFrom lists the incarnation IDs that --force-new-cluster has replaced on this member.
 	ForcedFrom []ID `json:"forced_from,omitempty"`
+	// LateMembers lists the members that were missing when the cluster rose from below level 7 (see
+	// package version).
+	LateMembers []ID `json:"late_members,omitempty"`
 }
 
 // Peer holds the ID and peer URLs that another member had when this member joined the cluster.
@@ -210,6 +213,26 @@ func (d *Dir) Record(incarnation ID, peerURLs []string) error {
 		s.ForcedFrom = append(slices.Clone(old.ForcedFrom), old.Incarnation)
 	}
 	s.Incarnation, s.PeerURLs = incarnation, peerURLs
+	return d.write(s)
+}
+
+// RecordLateMembers durably replaces the identity file's LateMembers, if they have changed.
+func (d *Dir) RecordLateMembers(members []uint64) error {
+	var late []ID
+	for _, id := range members {
+		late = append(late, ID(id))
+	}
+	d.raising.Lock()
+	defer d.raising.Unlock()
+	old := d.identity.Load()
+	switch {
+	case old == nil:
+		return fmt.Errorf("data directory %q belongs to no member", d.path)
+	case slices.Equal(old.LateMembers, late):
+		return nil
+	}
+	s := *old
+	s.LateMembers = late
 	return d.write(s)
 }
 

@@ -91,7 +91,9 @@ type LevelRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// stamp, unless 0, makes the member first mark its data directory with this level. A release that
 	// does not support the level then refuses to open the directory.
-	Stamp         uint32 `protobuf:"varint,1,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	Stamp uint32 `protobuf:"varint,1,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	// late, if set, makes the member replace the list of late members in its data directory.
+	Late          *LateMembers `protobuf:"bytes,2,opt,name=late,proto3" json:"late,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -133,6 +135,59 @@ func (x *LevelRequest) GetStamp() uint32 {
 	return 0
 }
 
+func (x *LevelRequest) GetLate() *LateMembers {
+	if x != nil {
+		return x.Late
+	}
+	return nil
+}
+
+// LateMembers lists the members that have not marked their data directories before a cluster rises
+// from below level 7 (package version).
+type LateMembers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []uint64               `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LateMembers) Reset() {
+	*x = LateMembers{}
+	mi := &file_kvdpb_level_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LateMembers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LateMembers) ProtoMessage() {}
+
+func (x *LateMembers) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_level_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LateMembers.ProtoReflect.Descriptor instead.
+func (*LateMembers) Descriptor() ([]byte, []int) {
+	return file_kvdpb_level_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LateMembers) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
 // LevelReport is the response to a LevelRequest.
 type LevelReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -147,7 +202,7 @@ type LevelReport struct {
 
 func (x *LevelReport) Reset() {
 	*x = LevelReport{}
-	mi := &file_kvdpb_level_proto_msgTypes[2]
+	mi := &file_kvdpb_level_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -159,7 +214,7 @@ func (x *LevelReport) String() string {
 func (*LevelReport) ProtoMessage() {}
 
 func (x *LevelReport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_level_proto_msgTypes[2]
+	mi := &file_kvdpb_level_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -172,7 +227,7 @@ func (x *LevelReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelReport.ProtoReflect.Descriptor instead.
 func (*LevelReport) Descriptor() ([]byte, []int) {
-	return file_kvdpb_level_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_level_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LevelReport) GetVersion() string {
@@ -206,7 +261,7 @@ type ShardRaise struct {
 
 func (x *ShardRaise) Reset() {
 	*x = ShardRaise{}
-	mi := &file_kvdpb_level_proto_msgTypes[3]
+	mi := &file_kvdpb_level_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -218,7 +273,7 @@ func (x *ShardRaise) String() string {
 func (*ShardRaise) ProtoMessage() {}
 
 func (x *ShardRaise) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_level_proto_msgTypes[3]
+	mi := &file_kvdpb_level_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -231,7 +286,7 @@ func (x *ShardRaise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRaise.ProtoReflect.Descriptor instead.
 func (*ShardRaise) Descriptor() ([]byte, []int) {
-	return file_kvdpb_level_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_level_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ShardRaise) GetLevel() uint32 {
@@ -250,9 +305,12 @@ const file_kvdpb_level_proto_rawDesc = "" +
 	"RaiseLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x18\n" +
 	"\amembers\x18\x02 \x03(\x04R\amembers\x12 \n" +
-	"\vincarnation\x18\x03 \x01(\x06R\vincarnation\"$\n" +
+	"\vincarnation\x18\x03 \x01(\x06R\vincarnation\"L\n" +
 	"\fLevelRequest\x12\x14\n" +
-	"\x05stamp\x18\x01 \x01(\rR\x05stamp\"Y\n" +
+	"\x05stamp\x18\x01 \x01(\rR\x05stamp\x12&\n" +
+	"\x04late\x18\x02 \x01(\v2\x12.kvdpb.LateMembersR\x04late\"\x1f\n" +
+	"\vLateMembers\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\x04R\x03ids\"Y\n" +
 	"\vLevelReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\rR\x06newest\x12\x18\n" +
@@ -273,19 +331,21 @@ func file_kvdpb_level_proto_rawDescGZIP() []byte {
 	return file_kvdpb_level_proto_rawDescData
 }
 
-var file_kvdpb_level_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_kvdpb_level_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_kvdpb_level_proto_goTypes = []any{
 	(*RaiseLevel)(nil),   // 0: kvdpb.RaiseLevel
 	(*LevelRequest)(nil), // 1: kvdpb.LevelRequest
-	(*LevelReport)(nil),  // 2: kvdpb.LevelReport
-	(*ShardRaise)(nil),   // 3: kvdpb.ShardRaise
+	(*LateMembers)(nil),  // 2: kvdpb.LateMembers
+	(*LevelReport)(nil),  // 3: kvdpb.LevelReport
+	(*ShardRaise)(nil),   // 4: kvdpb.ShardRaise
 }
 var file_kvdpb_level_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	2, // 0: kvdpb.LevelRequest.late:type_name -> kvdpb.LateMembers
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_level_proto_init() }
@@ -299,7 +359,7 @@ func file_kvdpb_level_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_level_proto_rawDesc), len(file_kvdpb_level_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -94,6 +94,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		Events: c.EventLog, Observer: c.recordChanges,
 	}
 	if c.Tenant == nil {
+		cfg.RecordLateMembers = c.Host.Dir.RecordLateMembers
 		cfg.Space = func(ctx context.Context) *replication.Space { return c.hooks.space(ctx) }
 		// A tenant needs no extra voters, because it replaces its members on hosts that stay down.
 		cfg.Voters = func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) }

@@ -26,6 +26,9 @@ func (c *Cluster) Join(ctx context.Context) error {
 	if c.Tenant == nil && c.Identity.Bootstrap != nil {
 		wg.Go(func() { c.recordMissedLevel(waiting) })
 	}
+	if c.Tenant == nil {
+		wg.Go(func() { c.recordMissedRise(waiting) })
+	}
 	wg.Go(func() { c.explainBarrier(waiting) })
 	if err := c.Placement.AwaitOldest(ctx); err != nil {
 		return fmt.Errorf("wait for level %d: %w", version.Oldest, err)
@@ -84,6 +87,21 @@ func (c *Cluster) recordMissedLevel(ctx context.Context) {
 		if level := joining.MissedLevel(ctx, c.Config, c.Identity.Bootstrap, c.Identity.Member); level > c.LevelMark.Level() && unused() {
 			c.Log.Info("the cluster has started without this member; joining it at its level", zap.Uint32("cluster-level", uint32(level)))
 			c.LogError("mark the data directory with the cluster's level", c.LevelMark.Raise(level))
+		}
+	}
+}
+
+// recordMissedRise records version.Oldest in a data directory below level 7, once a peer reports
+// that the cluster has risen without this member. All peers then accept the directory.
+func (c *Cluster) recordMissedRise(ctx context.Context) {
+	reports := func(s peer.Status) bool {
+		refused, ok := errors.AsType[*peer.RefusedError](s.Err)
+		return ok && refused.Late()
+	}
+	for c.LevelMark.Level() < version.Level7 && timeutil.Sleep(ctx, missedLevelInterval) {
+		if slices.ContainsFunc(c.Host.Mesh.Peers(), reports) {
+			c.Log.Info("the cluster's level has risen without this member; catching up", zap.Uint32("cluster-level", uint32(version.Oldest)))
+			c.LogError("mark the data directory with the cluster's level", c.LevelMark.Raise(version.Oldest))
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (h *Host) openMesh(context.Context) error {
 			Listeners: ports, Admit: h.Descriptors.Peer, ClientTLS: clientTLS, RelayedTLS: relayedTLS,
 			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed,
 			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level,
-			Origin: h.origin, ForcedFrom: h.forcedFrom,
+			Origin: h.origin, ForcedFrom: h.forcedFrom, Late: h.late,
 			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName},
 			Runs: h.Runs, Lineage: h.Roster.lineage, OnOutlived: h.Fail, OnRemoved: h.residents.hostRemoved,
 			Unknown:   func(_ any, call grpc.ServerStream) error { return h.tunnels.Serve(call) },
@@ -67,6 +67,12 @@ func (h *Host) origin() (uint64, version.Level) {
 // forcedFrom implements peer.Config.ForcedFrom.
 func (h *Host) forcedFrom(incarnation uint64) bool {
 	return slices.Contains(h.Dir.Identity().ForcedFrom, datadir.ID(incarnation))
+}
+
+// late implements peer.Config.Late. The list is obsolete above version.Oldest, because all members
+// have recorded every higher level.
+func (h *Host) late(member uint64) bool {
+	return h.Roster.level() == version.Oldest && slices.Contains(h.Dir.Identity().LateMembers, datadir.ID(member))
 }
 
 // Listen accepts peer connections. It passes the tenants' frames and calls to tunnels, and all
