@@ -57,7 +57,7 @@ type simpleToken struct {
 	generation uint64
 	// secret is the key that signed the token.
 	secret [authstate.SecretBytes]byte
-	// end is the time at which the token expires, on the monotonic clock (package monotime).
+	// end is the time at which the token expires, on the monotonic clock (timeutil.MonoNow).
 	end atomic.Int64
 }
 

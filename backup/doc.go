@@ -46,8 +46,8 @@
 //  2. The members list their replicas. Without a confirmation, the best replica is the one that
 //     would win a Raft election. It may still lack acknowledged writes, so the shard is reported as
 //     a gap (File.Gaps).
-//  3. The best replicas are pinned, including the entries that they have not applied (see package
-//     rafttail). The members then list the cross-shard commits that they know.
+//  3. The best replicas are pinned, including the entries that they have not applied (see
+//     raft_tail.go). The members then list the cross-shard commits that they know.
 //  4. If a transaction is committed, its prepared writes are included. If a replica has not
 //     received its writes for such a transaction, the rows of all shards end before that
 //     transaction, because later writes may depend on it. If the history before it is compacted,
@@ -67,16 +67,4 @@
 //   - The file contains a row above R, or lacks a row above C.
 //   - An incomplete file looks complete. The checksum is sent last to prevent this.
 //   - A save blocks apply, a compaction, a split or stopping a replica.
-//
-// # MERGED backup internal rafttail
-//
-// Package rafttail applies the end of a shard's Raft log to a temporary copy of a replica, for a
-// snapshot without quorum.
-//
-// A replica applies an entry only once it knows that the entry is committed, and it does not store
-// that knowledge at once. Without quorum, its log can therefore hold acknowledged writes that it
-// never applies, above all after a restart. The same entries may also be writes that were never
-// acknowledged. Their clients were told that the outcome is unknown.
-//
-// The package must never change the running replica or its log.
 package backup

@@ -20,11 +20,11 @@ const (
 	// BallastName is the name of the file that reserves disk space. Package space shrinks it when
 	// the disk is full.
 	BallastName = "ballast"
-	// HeatName is the name of the file that saves the hot key statistics (package heat) across
+	// HeatName is the name of the file that saves the hot key statistics (package usage) across
 	// restarts. The file may be missing.
 	HeatName = "heat"
-	// SlowName is the name of the file that saves the slowest requests (package
-	// feature/diagnostics/usage) across restarts. The file may be missing.
+	// SlowName is the name of the file that saves the slowest requests (package usage) across
+	// restarts. The file may be missing.
 	SlowName = "requests"
 	// EventsName is the name of the file that saves the event log. The file may be missing.
 	EventsName = "kvd-events.jsonl"

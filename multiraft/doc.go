@@ -34,9 +34,9 @@
 //
 // # Changes to raft's behavior
 //
-//   - Package internal/filter has the ordered list of everything that drops, adds or changes raft
+//   - Package filter has the ordered list of everything that drops, adds or changes raft
 //     messages between members, with the reasons.
-//   - Package internal/quiesce has the state machine that gives idle tenants, and active tenants on
+//   - Package quiesce has the state machine that gives idle tenants, and active tenants on
 //     an overloaded host, fewer ticks. clock.go delivers the ticks.
 //   - When a leader's process exits, its groups elect a new leader immediately (failover.go). A new
 //     group and a restarted tenant do not wait for a timeout either (campaign.go).

@@ -45,8 +45,8 @@ var valuesOnly = func() *sstable.CompressionProfile {
 // writeRate detects whether a member's stores together receive large values faster than
 // compressAllRate. It is a leaky bucket.
 type writeRate struct {
-	// done is the time at which the leaky bucket will be empty, on the monotonic clock of package
-	// monotime.
+	// done is the time at which the leaky bucket will be empty, on the monotonic clock of
+	// timeutil.MonoNow.
 	done atomic.Int64
 }
 

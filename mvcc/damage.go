@@ -51,8 +51,8 @@ func (s *Store) backgroundError(err error) {
 	case errors.Is(err, ErrCorrupt):
 		s.reportCorruption(err)
 	case errors.Is(err, syscall.ENOSPC):
-		// The disk is full. Pebble has discarded its partial output and will retry. The
-		// internal/diskfs package makes the retry wait for disk space.
+		// The disk is full. Pebble has discarded its partial output and will retry.
+		// diskfs.NewRetrying makes the retry wait for disk space.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		// The flush was canceled because a cleanup of the revision index replaced rows in its key
 		// range (a Pebble excise). That is harmless, because Pebble retries the flush.

@@ -34,7 +34,7 @@ const (
 	maxCheckInterval = time.Minute
 )
 
-// relief is a getBatcher's knowledge of its owner's load. Times are those of package monotime.
+// relief is a getBatcher's knowledge of its owner's load. Times are those of timeutil.MonoNow.
 type relief struct {
 	// owner needs relief until the given time. follower is the member that serves the gets instead.
 	owner, follower uint64

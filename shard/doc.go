@@ -9,12 +9,11 @@
 //   - Subpackages: shardstate (the replicated state and its checks; pure), ownership (the rules for
 //     claims and read leases; pure), command (the encoding of a batch of writes), latch (ordering
 //     of requests that touch the same keys), eval (the semantics of etcd's requests; pure), manager
-//     (the replicas of a member) and internal/pipeline (how writes get revisions and reach the
-//     log).
+//     (the replicas of a member) and pipeline (how writes get revisions and reach the log).
 //
 // File names share a prefix per topic: txn (cross-shard transactions), merge, lease (keys and
-// records of client leases; package shard/lessor runs their timers), read (reads and the read
-// lease) and write.
+// records of client leases; package lessor runs their timers), read (reads and the read lease) and
+// write.
 //
 // # How it works
 //
@@ -34,15 +33,15 @@
 //   - A linearizable read follows the steps of type read, whose comment also explains why one
 //     reading of the sequencer's clock is enough. [Replica.Resolve] does the same for the whole
 //     shard.
-//   - A step of a cross-shard transaction goes to package shard/txn (txn.go).
+//   - A step of a cross-shard transaction goes to package txn (txn.go).
 //
 // keycache.Heads and keycache.Snapshots cache what single-key writes and reads need from the store.
 // A request that needs more continues on [Workers]. A write requests its latches before that, so
 // conflicting writes keep their order of arrival.
 //
-// When a tenure ends, the log decides the outcome of the writes still in flight
-// (succession.go). Splits are in split.go and merges in the files named after them. The rules
-// for both logs of a merge are in shardstate/merge.go.
+// When a tenure ends, the log decides the outcome of the writes still in flight (succession.go).
+// Splits are in split.go, key_sample.go finds split keys, and merges are in the files named after
+// them. The rules for both logs of a merge are in shardstate/merge.go.
 //
 // # Guarantees
 //
@@ -85,15 +84,4 @@
 // TestRequestsAboveAdmissionLimitsAreRejected covers the limits. The scripts direct_successor and
 // other_epoch_between in testdata cover writes that outlive their epoch. No check covers the lock
 // order, except that a deadlock fails a simulation.
-//
-// # MERGED shard internal keysample
-//
-// Package keysample samples the keys of a shard's requests, and finds the keys at which a split
-// would divide the load.
-//
-// A split key must divide the older and the newer half of the sample alike. That excludes ascending
-// keys, whose load would all go to one side. Few requests may cross it, because they would become
-// cross-shard requests.
-//
-// A sample holds at most 512 requests, with two keys of up to 2 KiB each.
 package shard

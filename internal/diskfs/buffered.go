@@ -17,6 +17,13 @@ const bufferBytes = 256 << 10
 var writeBuffers = sync.Pool{New: func() any { return new([bufferBytes]byte) }}
 
 // NewBuffered wraps fs so that writes to new sstables and blob files are buffered.
+//
+// Pebble writes these files one block at a time, in two calls that are not page-aligned. The kernel
+// spends three times as much time on that as on the same bytes in 256 KiB chunks.
+//
+// Written data is in the file once Sync, SyncData or Close has returned without an error. Pebble
+// syncs such a file before reading it or listing it in a manifest, so nothing depends on data that
+// is still buffered. Logs and manifests are not buffered.
 func NewBuffered(fs vfs.FS) vfs.FS { return bufferingFS{fs} }
 
 type bufferingFS struct{ vfs.FS }

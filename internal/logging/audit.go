@@ -12,7 +12,11 @@ import (
 	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
-// AuditEntry is one line of the audit log.
+// AuditEntry is one line of the audit log. All lines have the same fields, regardless of the port
+// or protocol on which a call arrived.
+//
+// A line contains names and a status code. It must never contain a value or a password. It must not
+// contain an error text either, because an error text could quote a value or a password.
 type AuditEntry struct {
 	// Action is a gRPC method, such as Auth/UserAdd. Target names what it acted on.
 	Action, Target string

@@ -13,14 +13,18 @@ import (
 // minDuration is the duration that an item must exceed to be recorded at all.
 const minDuration = time.Millisecond
 
-// SlowestList keeps the slowest recent items. Create one with NewSlowestList.
+// SlowestList keeps the slowest items of the current time window and the previous one. Create one
+// with NewSlowestList.
+//
+// Nearly all items are too fast for the list, and rejecting such an item costs only two
+// comparisons. The number of stored items is bounded, and old items expire automatically.
 type SlowestList[T any] struct {
 	size int
 	span time.Duration
 
 	// The field enough is the duration that an item must exceed to be among the slowest of the
-	// current time window. The field until is the end of that window, as a timestamp of package
-	// monotime. Both are in nanoseconds.
+	// current time window. The field until is the end of that window, as a timestamp of
+	// timeutil.MonoNow. Both are in nanoseconds.
 	enough, until atomic.Int64
 
 	mu struct {

@@ -7,7 +7,8 @@ import (
 )
 
 // The range from which random ports are picked. It is below Linux's ephemeral ports, so that a
-// restarted member finds its port free. It is also below the ports that package loopback reserves.
+// restarted member finds its port free. It is also below the ports that testutil.ReservePort
+// reserves.
 const (
 	firstFreePort = 14000
 	lastFreePort  = 19999
@@ -18,6 +19,10 @@ const maxPortTries = 1000
 
 // FindFreePorts returns one free port for each argument. Each argument is a preferred port number.
 // If it is 0 or that port is in use, FindFreePorts picks a random port instead.
+//
+// It serves members that have no configured listen address. A port is not reserved, so another
+// process may take it first. The member then reports the error. Tests, which run many members in
+// parallel, use testutil.ReservePort instead.
 func FindFreePorts(wishes ...int) ([]int, error) {
 	var held []net.Listener
 	defer func() {

@@ -13,8 +13,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// UseRelogin adds the login interceptor to a client configuration that has a user name and a
-// password.
+// UseRelogin makes an etcd client log in if authentication was enabled after the client connected.
+// It adds an interceptor to a client configuration that has a user name and a password.
+//
+// Normally, etcd's client logs in again when the server reports that a request has no user. That
+// does not work for a client that presents a certificate. The server takes the certificate's name
+// as the user, and that user usually has no permissions. The server then reports a permission
+// error, which does not trigger a login. In that case, the interceptor logs in once and retries the
+// request.
 func UseRelogin(config *clientv3.Config) {
 	if config.Username != "" && config.Password != "" {
 		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(new(logins).intercept))

@@ -27,6 +27,11 @@ func CheckSpace(fs vfs.FS, dir string, bytes int64) error {
 // deletion was flushed before the call. The given function must compact the whole database. It is
 // not called if there are no such rows. The database must not use range keys, and must have no open
 // snapshot from before the deletions.
+//
+// A manual compaction is not enough, because it rewrites a bottom-level sstable only if a higher
+// level overlaps it. A bottom-level sstable can still hold deleted rows in two cases: a Pebble
+// snapshot needed the rows when the sstable was written, or the sstable is a virtual part of a
+// larger file.
 func EraseDeletedRows(db *pebble.DB, comparer *pebble.Comparer, compact func() error) error {
 	levels, err := db.SSTables(pebble.WithProperties())
 	if err != nil || !slices.ContainsFunc(slices.Concat(levels...), hidesRows) {

@@ -1,6 +1,7 @@
 // Package pressure measures whether this process is short of CPU, disk or memory, and reads its
-// container's limits (cgroup v1 and v2). Tenant throttling, the pacer for background work, group
-// commits and the scheduler all use it.
+// container's limits (cgroup v1 and v2). Tenant throttling, background work ([Pace]), group commits
+// and the scheduler all use it. It also has the other functions that concern the process as a
+// whole: [Yield] and [ExitProcess].
 //
 // A resource is short if one of these held between the last two samples:
 //
@@ -18,23 +19,13 @@
 // them from cumulative counters: [CPUWait], [DiskDelay], each shard's [Stall], the process's CPU
 // time and [ReadMachine]. [Shares] tells it which tenant causes the load.
 //
+// [CPUTime] and [ResidentMemory] read from the operating system on each call. They never fail, and
+// unknown values are zero.
+//
 // Package procfs parses /proc. It does not read a cgroup's files, so this package does, for the
 // process's cgroup and all its ancestors, including memory.high and fractional CPU quotas.
 //
-// The package has no goroutine or timer: a caller takes a sample if the last one is too old. A
-// system that reports no CPU time has neither pressure nor a CPU quota, and nothing else is read
+// The measurements need no goroutine or timer: a caller takes a sample if the last one is too old.
+// A system that reports no CPU time has neither pressure nor a CPU quota, and nothing else is read
 // there. That keeps the simulator independent of the real machine.
-//
-// # MERGED internal admission pacer
-//
-// Package pacer decides how long background work rests between its steps, so that it leaves CPU
-// time and disk bandwidth for requests. Each job states the share of time that it may work.
-//
-// Work that requests wait for, such as flushes and log writes, must not be paced.
-//
-// # MERGED internal base process
-//
-// Package process deals with the current process as a whole. It reports CPU time and memory use,
-// reading them from the operating system on each call. These calls never fail, and unknown values
-// are zero. It can also yield the CPU, and terminate the process after an unrecoverable error.
 package pressure

@@ -1,25 +1,10 @@
-// Package replication records which default replica count a cluster was created with.
+// Package replication has the calculations on replicas that the schedulers and the health checks
+// share: what forms a quorum (quorum.go), how many replicas a shard has by default
+// (default_count.go), and where replicas fit. It is pure.
 //
-// In a cluster that this release creates, the default scales with the cluster: three replicas per
-// shard, and five once the cluster has five voting members. A cluster that an earlier release
-// created keeps three replicas.
-//
-// From compatibility level 8 on, the field PlacementState.ReplicasScale holds this choice.
-//
-// # Below level 8
-//
-// The choice must be in the cluster's first log entry, because a later entry could be lost in a
-// crash. A new host cluster starts at level 0, which allows no new fields. Its first entry
-// therefore starts the Config counter of the first shard at 2^32. Every release preserves this
-// mark, because it only increments the counter and compares it for equality. The rise to level 8
-// copies the mark into the field, and the counter has no special meaning afterward.
-//
-// # MERGED internal store capacity
-//
-// Package capacity accounts for the space on a cluster's members. It reports how much more the
-// cluster can hold, and which moves of replicas and tenant members make good use of the space. It
-// is pure. The schedulers of shards and of tenants both use it, so they never work against each
-// other.
+// A [Capacity] accounts for the space on a cluster's members. It reports how much more the cluster
+// can hold, and which moves of replicas and tenant members make good use of the space. The
+// schedulers of shards and of tenants both use it, so they never work against each other.
 //
 // # Fullness
 //
@@ -43,9 +28,9 @@
 //
 // # The receiver's check
 //
-// The receiver of a copy applies only the part of Fits that concerns its disk (package copyspace).
-// The part for the quota depends on the other members: a cluster that is at or above its quota must
-// still be able to replace a member. A receiver cannot tell that case, so it would reject copies
-// that the scheduler plans again and again. It would also reject the snapshots with which its
-// existing replicas catch up.
+// The receiver of a copy applies only the part of Fits that concerns its disk
+// (diskutil.CopyMargin). The part for the quota depends on the other members: a cluster that is at
+// or above its quota must still be able to replace a member. A receiver cannot tell that case, so
+// it would reject copies that the scheduler plans again and again. It would also reject the
+// snapshots with which its existing replicas catch up.
 package replication

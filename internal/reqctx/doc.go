@@ -1,20 +1,18 @@
-// Package reqctx carries the properties of a request that etcd's messages have no field for, in its
-// context or its gRPC metadata. It also keeps the errors of internal contexts from reaching
-// clients.
+// Package reqctx handles what accompanies a request in its context or its gRPC metadata:
 //
-// # MERGED internal request remote
+//   - The properties that etcd's messages have no field for (properties.go).
+//   - Where the request came from, for logs and listings (remote.go). The package trusts the
+//     connection's address. Of the request's metadata, it trusts only what the JSON gateway has
+//     added.
+//   - The spans for the request's path through a member: router, shard and apply (tracing.go).
 //
-// Package remote determines where a request came from, for display in logs and listings. It trusts
-// the connection's address. Of the request's metadata, it trusts only what the JSON gateway has
-// added.
+// [HideInternalError] keeps the errors of internal contexts from reaching clients.
 //
-// # MERGED internal request tracing
+// # Tracing
 //
-// Package tracing creates the spans for a request's path through a member: router, shard and apply.
-// OpenTelemetry's gRPC instrumentation creates the spans of the calls themselves.
-//
-// The router creates a span for each attempt, and the shard creates its spans when it responds. A
-// forwarded request carries its parent span in its frame.
+// OpenTelemetry's gRPC instrumentation creates the spans of the calls themselves. The router
+// creates a span for each attempt, and the shard creates its spans when it responds. A forwarded
+// request carries its parent span in its frame.
 //
 // Tracing is enabled or disabled for the whole process. While it is disabled, or a request is not
 // sampled, it costs one pointer load or one context lookup and allocates nothing. This must remain

@@ -5,8 +5,12 @@ import (
 	"sync/atomic"
 )
 
-// WorkerPool starts tasks in FIFO order. It has no goroutine while it is idle. The callers must
-// bound the number of queued tasks.
+// WorkerPool runs tasks that may block, such as disk reads, on a bounded number of goroutines. It
+// starts them in FIFO order. The callers must bound the number of queued tasks.
+//
+// Goroutines start one at a time: each one starts the next if work is left when it begins to run.
+// So tasks that block overlap, and a burst of short tasks shares a few goroutines. A goroutine
+// exits when it finds no work, so an idle pool has none.
 type WorkerPool struct {
 	limit int
 

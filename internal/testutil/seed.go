@@ -12,6 +12,10 @@ const seedVariable = "KVD_SEED"
 
 // NewSeed logs and returns the value of KVD_SEED, or a random seed if that is not set. Call it once
 // per test, because the variable can repeat only one seed.
+//
+// To repeat a run, set KVD_SEED to the logged value. A seed repeats the test's random choices, but
+// not the order in which goroutines run. Tests with a fixed seed, and property tests that draw all
+// values from rapid, do not need NewSeed.
 func NewSeed(t testing.TB) uint64 {
 	t.Helper()
 	seed := rand.Uint64()

@@ -8,6 +8,9 @@ const TenantHeader = "kvd-tenant"
 
 // Cluster is the cluster that a command is meant for: the name of a tenant, or HostCluster. A
 // tenant's name is a DNS label, so it needs no quoting.
+//
+// An operator's shell usually points at the host cluster. A command that is suggested for a tenant
+// must therefore name the tenant, or pasting it would change the host cluster.
 type Cluster string
 
 // HostCluster is the host cluster, or a cluster without tenants.

@@ -8,7 +8,9 @@ import (
 // StalledAfter is how long an operation may stay at one step before the status reports it.
 const StalledAfter = 3 * time.Minute
 
-// DebounceSet tracks how long each of its keys has been present. The zero value is an empty set.
+// DebounceSet tracks how long each of its keys has been present without interruption. It uses the
+// monotonic clock, so a change of the wall clock has no effect. The measurements are lost when the
+// process restarts. The zero value is an empty set.
 type DebounceSet[K comparable] struct {
 	mu    sync.Mutex
 	since map[K]time.Time

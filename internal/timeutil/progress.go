@@ -5,12 +5,15 @@ import (
 	"time"
 )
 
-// Progress tracks the progress of one kind of work, which may run concurrently. The zero value is
-// idle.
+// Progress detects that one kind of work, which may run concurrently, has stalled: some work has
+// started, and none has finished for a long time. Being idle does not count as a stall, however
+// long it lasts. The zero value is idle.
+//
+// Progress must never block, or cost more than a few atomic operations per unit of work.
 type Progress struct {
 	running atomic.Int64
 	// moved is the time of the last progress: when a piece of work last finished, or when work
-	// began after an idle period. It is a reading of package monotime.
+	// began after an idle period. It is a timestamp of MonoNow.
 	moved atomic.Int64
 }
 

@@ -41,9 +41,6 @@ func evenState(tb testing.TB, members, shards int) *clusterstate.State {
 	return s
 }
 
-// copiesPerReceiver is how many replicas the manual allows a member to receive at a time.
-const copiesPerReceiver = 4
-
 // snapshotOf returns a snapshot for which an operator has requested a decision. The members that
 // are not alive have just disconnected, or are gone.
 func snapshotOf(v *clusterstate.View, alive, gone func(member uint64) bool) Snapshot {
@@ -124,14 +121,14 @@ func TestScheduleRebuildsReplicasOfLostMember(t *testing.T) {
 	require.Empty(t, decide(allMembers, noMembers), "it comes back, and is as light as it can be")
 }
 
-// A member receives at most copiesPerReceiver replicas at a time, and the limit on concurrent
+// A member receives at most maxIncoming replicas at a time, and the limit on concurrent
 // changes grows with the size of the cluster.
 func TestScheduleLimitsConcurrentChanges(t *testing.T) {
 	s := evenState(t, 32, 960)
 	require.Empty(t, schedule(s.View(nil, 1), allMembers, noMembers))
 	addMembers(t, s, 33)
 	begun := schedule(s.View(nil, 1), allMembers, noMembers)
-	require.Len(t, begun, copiesPerReceiver)
+	require.Len(t, begun, maxIncoming)
 	begin(t, s, begun)
 	require.Empty(t, schedule(s.View(nil, 1), allMembers, noMembers))
 	// Moves in progress count as finished, so the next moves go to the other new members.
@@ -141,7 +138,7 @@ func TestScheduleLimitsConcurrentChanges(t *testing.T) {
 	}
 	addMembers(t, s, more...)
 	begun = schedule(s.View(nil, 1), allMembers, noMembers)
-	require.Len(t, begun, 5*clusterstate.DefaultMaxChanges-copiesPerReceiver, "40 members are five times eight")
+	require.Len(t, begun, 5*clusterstate.DefaultMaxChanges-maxIncoming, "40 members are five times eight")
 	for _, c := range begun {
 		require.Greater(t, c.GetAddReplica().GetMember(), uint64(33))
 	}
@@ -174,7 +171,7 @@ func TestOldMembersExchangeNoReplicasWhileANewMemberIsFilled(t *testing.T) {
 	const members, shards = 31, 992
 	s := evenState(t, members, shards)
 	addMembers(t, s, members+1)
-	for clusterstate.ReplicasOn(s.Shards, members+1)+copiesPerReceiver < 3*shards/(members+1) {
+	for clusterstate.ReplicasOn(s.Shards, members+1)+maxIncoming < 3*shards/(members+1) {
 		begun := schedule(s.View(nil, 1), allMembers, noMembers)
 		require.NotEmpty(t, begun)
 		begin(t, s, begun)

@@ -128,13 +128,6 @@ func (s *Snapshot) Gone(member uint64) bool {
 	return s.downFor(member, clusterstate.RepairAfter(s.View.Settings))
 }
 
-// ShardPlan returns the planner that assigns shard replicas to members. It ignores disk space.
-func (s *Snapshot) ShardPlan() *ShardPlan {
-	p := NewShardPlan(s.View, s.alive, s.Gone)
-	p.MayReturn = s.MayReturn
-	return p
-}
-
 // round is one call of Decide.
 type round struct {
 	*Scheduler
@@ -182,7 +175,7 @@ func (r *round) newPlan() {
 	}
 }
 
-// place applies a rule of package scheduling, and starts its commands.
+// place applies a rule to the plan, and starts its commands.
 func (r *round) place(rule func(*ShardPlan)) {
 	plan, before := r.plan, len(r.plan.Commands())
 	r.placed = append(r.placed, rule)

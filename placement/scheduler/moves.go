@@ -174,7 +174,7 @@ func (s *ShardPlan) sameCounts() bool {
 }
 
 // Relieve is the rule that moves replicas off the members that are short of space, always from the
-// fullest member that can be helped. Package capacity explains why these moves come to an end.
+// fullest member that can be helped. Package replication explains why these moves come to an end.
 func (s *ShardPlan) Relieve() {
 	if len(s.commands) > 0 || !s.balances() || len(s.receivers) <= s.target || s.budget <= 0 || !s.measure() {
 		return

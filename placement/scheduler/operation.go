@@ -130,7 +130,7 @@ func (op *Operation) outcome(snap *Snapshot) (over bool, err error) {
 	return false, nil
 }
 
-// replicaOperation returns the operation that a command of package scheduling begins.
+// replicaOperation returns the operation that a command of a ShardPlan begins.
 func replicaOperation(snap *Snapshot, cmd *kvdpb.PlacementCommand, reason string) *Operation {
 	if add := cmd.GetAddReplica(); add != nil {
 		d, to := snap.View.Map.ByID(add.Shard), snap.View.Name(add.Member)

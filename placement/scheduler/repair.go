@@ -106,7 +106,7 @@ func (s *ShardPlan) weakenedByDeadVoters(d *kvdpb.Descriptor) bool {
 // dead reports whether a member was removed, is down, and is not expected to return.
 func (s *ShardPlan) dead(member uint64) bool {
 	st := s.stateOf(member)
-	return !st.belongs && !st.alive && !s.view.AwaitsSpace(member) && (s.MayReturn == nil || !s.MayReturn(member))
+	return !st.belongs && !st.alive && !s.view.AwaitsSpace(member) && (s.mayReturn == nil || !s.mayReturn(member))
 }
 
 // followMembership plans the changes that a promotion or the removal of a dead member waits for.

@@ -31,8 +31,27 @@ type Host struct {
 	Alive, Lost bool
 }
 
-// TenantPlan decides which hosts run the tenants' members. It tracks the number of tenant members
-// on each host, including the members that the plan itself has assigned.
+// TenantPlan decides which hosts run the tenants' members, and returns updated tenant records. It
+// tracks the number of tenant members on each host, including the members that the plan itself has
+// assigned. In the records, a tenant member is a kvdpb.Seat.
+//
+// The plan only marks tenant members as joining or leaving. The tenant then changes its own
+// membership. It adds the new member before it removes the old member, so that no raft group loses
+// quorum.
+//
+// The goals are, in order of priority:
+//
+//  1. No tenant member is on a removed host. No tenant member is on a host that has been down for a
+//     long time, if another host can run it.
+//  2. Each tenant has three members, if there are enough hosts, and five if the host cluster has
+//     five replicas. In a cluster that an earlier release created, tenants that began with three
+//     members keep three.
+//  3. The members of a tenant are in different zones.
+//  4. No host is short of disk space while another has much more (see replication.Capacity).
+//  5. All hosts with ample space run about the same number of tenant members.
+//
+// A tenant moves one member at a time. It shrinks, and moves members for the last three goals, only
+// while all its hosts are up.
 type TenantPlan struct {
 	// Capacity is the hosts' disk space, which the plan updates. If it is nil, sizes are ignored.
 	Capacity *replication.Capacity
@@ -354,27 +373,6 @@ func (p *TenantPlan) join(t *kvdpb.Tenant, h Host) {
 	if c := p.Capacity; c != nil {
 		c.Add(h.ID, c.Tenant(t.Number))
 	}
-}
-
-// TenantPlanFor is like NewTenantPlan, but takes the tenants from the host cluster's state. The
-// host cluster's replica count determines how many members each tenant gets. hosts may include
-// learners, and hosts that are being removed.
-func TenantPlanFor(hosts []Host, v *clusterstate.View) *TenantPlan {
-	p := NewTenantPlan(nil, v.Tenants())
-	for _, h := range hosts {
-		switch {
-		case v.Departs(h.ID):
-			p.departing, p.awaitsSpace[h.ID] = append(p.departing, h), v.AwaitsSpace(h.ID)
-		case v.Member(h.ID).GetLearner():
-			p.learners = append(p.learners, h)
-		default:
-			p.hosts = append(p.hosts, h)
-		}
-	}
-	p.replicas, p.scales = v.PlannedReplicas(), v.ReplicasScale()
-	// The host cluster's scheduler checks that five replicas fit before it adds the first of them.
-	p.unchecked = v.Settings.Replicas == nil && !replication.Exceeds(v.Map.Live(), DefaultTenantMembers)
-	return p
 }
 
 // Wanted returns how many members a new tenant gets.

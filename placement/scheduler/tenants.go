@@ -9,23 +9,35 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/eventlog"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TenantPlan returns the planner that assigns tenant members to hosts. It ignores disk space.
+// TenantPlan returns the planner that assigns tenant members to hosts. The host cluster's replica
+// count determines how many members each tenant gets. The planner ignores disk space.
 func (s *Snapshot) TenantPlan() *TenantPlan {
 	v := s.View
+	p := NewTenantPlan(nil, v.Tenants())
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
-	var hosts []Host
 	for _, m := range slices.Concat(v.Members, v.Departing) {
 		if m.Name == "" {
 			continue
 		}
-		lost := repairs && s.Gone(m.Id) && !v.Departs(m.Id)
-		hosts = append(hosts, Host{ID: m.Id, Zone: m.Zone, Alive: s.alive(m.Id), Lost: lost})
+		h := Host{ID: m.Id, Zone: m.Zone, Alive: s.alive(m.Id), Lost: repairs && s.Gone(m.Id) && !v.Departs(m.Id)}
+		switch {
+		case v.Departs(h.ID):
+			p.departing, p.awaitsSpace[h.ID] = append(p.departing, h), v.AwaitsSpace(h.ID)
+		case v.Member(h.ID).GetLearner():
+			p.learners = append(p.learners, h)
+		default:
+			p.hosts = append(p.hosts, h)
+		}
 	}
-	return TenantPlanFor(hosts, v)
+	p.replicas, p.scales = v.PlannedReplicas(), v.ReplicasScale()
+	// The host cluster's scheduler checks that five replicas fit before it adds the first of them.
+	p.unchecked = v.Settings.Replicas == nil && !replication.Exceeds(v.Map.Live(), DefaultTenantMembers)
+	return p
 }
 
 // TenantPlanWithSpace is like TenantPlan, but also considers disk space if tenants may be copied.

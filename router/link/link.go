@@ -57,7 +57,7 @@ type Link struct {
 	// unsent counts the replies that are being sent. dropped is set once a reply was discarded.
 	unsent  atomic.Int64
 	dropped atomic.Bool
-	// closedUntil is the monotonic time (see package monotime) until which no requests are sent,
+	// closedUntil is the monotonic time (see timeutil.MonoNow) until which no requests are sent,
 	// because the peer has announced its shutdown. It is 0 otherwise.
 	closedUntil atomic.Int64
 	// replies is a semaphore that limits the goroutines that wait for a connection in order to send

@@ -9,6 +9,22 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// Every part of a commit group lists all participants, so that any shard can recover the group
+// without the coordinator or one particular other shard. Every replica decodes that list once and
+// stores it twice, but only recovery needs its elements. The list is therefore packed into one byte
+// string, which replicas copy without parsing it. That saves about a quarter of the CPU time of
+// two-shard transactions with 64 shards and 100 clients. Data from below level 10 has plain lists.
+//
+// A packed list is a sequence of participants. Each consists of the length of its key, the key, its
+// generation and its epoch. The numbers are unsigned varints.
+//
+// Invariants:
+//
+//  1. Both forms hold the same participants in the same order, so the protocol does not depend on
+//     the form. A message has only one form. Code that reads a list must use this file.
+//  2. An owner logs a packed list only if [ContainsPart] has accepted the list. So all replicas can
+//     read every stored list to its end.
+
 // Participant is one shard of a commit group.
 type Participant struct {
 	// Key is the shard's first key.

@@ -19,14 +19,10 @@
 // The revision of the request's own writes is unknown during evaluation. [Result.Finish] fills it
 // into the response once it is assigned.
 //
+// An [OverlayReader] lets a request see writes that are ordered before it, but are not in the store
+// yet. Competing writes use it to share a commit. Writes that have no revisions yet get
+// placeholders ([Provisional]), which are replaced once the revisions are assigned ([Assigned]).
+//
 // The semantics follow etcd's documentation of etcdserverpb.KV and the behavior of etcd v3.7
 // (package etcdserver/txn).
-//
-// # MERGED internal store overlay
-//
-// Package overlay lets a request see writes that are ordered before it, but are not in the store
-// yet. Competing writes use it to share a commit.
-//
-// Writes that have no revisions yet get placeholders ([Provisional]), which are replaced once the
-// revisions are assigned ([Assigned]).
 package eval

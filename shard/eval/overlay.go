@@ -90,14 +90,14 @@ func (c change) keyValue(keysOnly bool) *mvccpb.KeyValue {
 }
 
 // OverlayReader shows OverlayWrites on top of Base, which may already contain them. It reads only
-// the newest revision. It does not implement eval.BulkDeleter, because a bulk delete reads only the
+// the newest revision. It does not implement BulkDeleter, because a bulk delete reads only the
 // store.
 type OverlayReader struct {
 	Writes *OverlayWrites
 	Base   Reader
 }
 
-// Head implements eval.Reader.
+// Head implements Reader.
 func (r OverlayReader) Head(key []byte) (mvcc.Head, error) {
 	if head, changed := r.Writes.Head(key); changed {
 		return head, nil
@@ -105,7 +105,7 @@ func (r OverlayReader) Head(key []byte) (mvcc.Head, error) {
 	return r.Base.Head(key)
 }
 
-// Get implements eval.Reader.
+// Get implements Reader.
 func (r OverlayReader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
 	if kv, changed := r.Writes.Get(key); changed {
 		return kv, nil
@@ -113,7 +113,7 @@ func (r OverlayReader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
 	return r.Base.Get(key, 0)
 }
 
-// Range implements eval.Reader, with the options Limit, KeysOnly and Desc.
+// Range implements Reader, with the options Limit, KeysOnly and Desc.
 func (r OverlayReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
 	var changes []change
 	r.Writes.ascend(span, func(c change) bool {
@@ -160,7 +160,7 @@ func (r OverlayReader) Range(ctx context.Context, span keyspace.Span, o mvcc.Ran
 	return err
 }
 
-// Count implements eval.Reader.
+// Count implements Reader.
 func (r OverlayReader) Count(ctx context.Context, span keyspace.Span, _ int64) (int64, error) {
 	count, err := r.Base.Count(ctx, span, 0)
 	if err != nil {

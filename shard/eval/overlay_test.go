@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// model is an eval.Reader that applies writes to a map.
+// model is a Reader that applies writes to a map.
 type model map[string]*mvccpb.KeyValue
 
 func (m model) apply(revision int64, effects []mvcc.Effect) {

@@ -22,6 +22,8 @@
 // both can be committed together. [Manager.Merge] does the same for two holders.
 // [Manager.TryAdd] gives a holder further latches if they are free.
 //
+// A [Wait] lets a request wait for its latches until its context ends.
+//
 // [Manager.WaitWriters] waits for the requests that hold a write latch at the time of the call. It
 // takes no position in the order and blocks no other request. This is enough for linearizable
 // reads, because a write that is still waiting for its latches has not asked for a revision yet.
@@ -35,19 +37,4 @@
 // Each grant asserts that no conflicting latch is held (invariants.go).
 // TestLatchManagerMatchesReferenceModel checks the arrival order and that no request waits without
 // a conflict.
-//
-// # MERGED shard internal latchwait
-//
-// Package latchwait lets a request wait for latches, without a goroutine, until its context ends.
-//
-// A request is used by one goroutine at a time. Once it is queued for a latch, the goroutine that
-// releases the latch continues with it, and may finish the request or move it to the next epoch. A
-// mutex orders that handover. The goroutine that queues the request keeps the mutex until it has
-// stopped using the request. The goroutine that ends the wait takes the mutex first.
-//
-// # MERGED shard internal spanset
-//
-// Package spanset answers containment and overlap queries over many key spans in logarithmic time.
-// Transactions can name tens of thousands of spans, so comparing each key with each span is too
-// slow.
 package latch

@@ -10,6 +10,9 @@ import (
 
 // SpanSet is a union of spans. Its elements are sorted and not empty, and they neither overlap nor
 // touch.
+//
+// It answers containment and overlap queries in logarithmic time. Transactions can name tens of
+// thousands of spans, so comparing each key with each span is too slow.
 type SpanSet []keyspace.Span
 
 // NewSpanSet returns the union of spans. It reuses the slice, and the result aliases the keys.

@@ -5,7 +5,12 @@ import (
 	"sync"
 )
 
-// Wait is the state of a request that waits for its latches.
+// Wait lets a request wait for its latches, without a goroutine, until its context ends.
+//
+// A request is used by one goroutine at a time. Once it is queued for a latch, the goroutine that
+// releases the latch continues with it, and may finish the request or move it to the next epoch. A
+// mutex orders that handover. The goroutine that queues the request keeps the mutex until it has
+// stopped using the request. The goroutine that ends the wait takes the mutex first.
 type Wait struct {
 	mu sync.Mutex
 	// stop unregisters the context callback that cancels the wait. It is nil unless the request is
@@ -23,8 +28,8 @@ type TimedWaiter interface {
 	LatchWaitCanceled(error)
 }
 
-// Acquire requests latches. If it returns latch.Queued, another goroutine will resume the request,
-// and the caller must not use the request again.
+// Acquire requests latches. If it returns Queued, another goroutine will resume the request, and
+// the caller must not use the request again.
 func (w *Wait) Acquire(ctx context.Context, m *Manager, g *Guard, latches []Latch, waiter TimedWaiter) Status {
 	w.mu.Lock()
 	defer w.mu.Unlock()

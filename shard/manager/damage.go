@@ -59,7 +59,7 @@ type damage struct {
 	// Only the manager's main goroutine uses it.
 	seen bool
 	// again is the earliest time for the next attempt to replace the replica, on the monotonic
-	// clock of package monotime.
+	// clock of timeutil.MonoNow.
 	again atomic.Int64
 	// said is the last logged reason why the replica cannot be replaced, so that retries do not log
 	// it again. Only the shard's running background step uses it.

@@ -16,8 +16,8 @@ import (
 
 var tenantCount = flag.Int("tenants", 500, "how many tenants there are; make test-rounds has 5,000")
 
-// tenantCluster is a set of hosts with tenants. The real placement code (package seating) makes the
-// decisions, and the tenants' membership changes are simulated.
+// tenantCluster is a set of hosts with tenants. The real placement code (scheduler.TenantPlan)
+// makes the decisions, and the tenants' membership changes are simulated.
 type tenantCluster struct {
 	rng     *rand.Rand
 	hosts   []scheduler.Host

@@ -14,13 +14,19 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// RaftLogs is the part of backup.Replicas that a copy needs.
+// RaftLogs is the part of Replicas that a copy needs.
 type RaftLogs interface {
 	Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error
 	Engine() *mvcc.Engine
 }
 
-// TailCopy is a temporary copy of a replica that has applied the replica's whole log.
+// TailCopy is a temporary copy of a replica that has applied the replica's whole log, for a
+// snapshot without quorum. It must never change the running replica or its log.
+//
+// A replica applies an entry only once it knows that the entry is committed, and it does not store
+// that knowledge at once. Without quorum, its log can therefore hold acknowledged writes that it
+// never applies, above all after a restart. The same entries may also be writes that were never
+// acknowledged. Their clients were told that the outcome is unknown.
 type TailCopy struct {
 	*shard.Replica
 	// Commits lists the cross-shard commits that the copy has applied in addition to the replica.

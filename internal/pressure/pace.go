@@ -7,7 +7,10 @@ import (
 	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
-// Pace is the speed of one kind of background work.
+// Pace decides how long one kind of background work rests between its steps, so that it leaves CPU
+// time and disk bandwidth for requests. Each job states the share of time that it may work.
+//
+// Work that requests wait for, such as flushes and log writes, must not be paced.
 type Pace struct {
 	// Idle is the share of time that the job may work, above 0 and up to 1. Busy, if not 0,
 	// replaces it while the process is short of CPU, disk or memory.

@@ -6,6 +6,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// In a cluster that this release creates, the default replica count scales with the cluster: three
+// replicas per shard, and five once the cluster has five voting members. A cluster that was created
+// before the default scaled keeps three replicas. From compatibility level 8 on, the field
+// PlacementState.ReplicasScale holds this choice.
+//
+// The choice must be in the cluster's first log entry, because a later entry could be lost in a
+// crash. A first entry below level 8 cannot have that field, so it starts the Config counter of the
+// first shard at 2^32 instead. Every release preserves this mark, because it only increments the
+// counter and compares it for equality. The rise to level 8 copies the mark into the field, and the
+// counter has no special meaning afterward.
+
 // Large is the number of voting members at which the default replica count grows from three to
 // five, in clusters whose default scales. It is also that larger replica count.
 const Large = 5

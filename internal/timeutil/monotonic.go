@@ -9,7 +9,12 @@ var processStart = time.Now()
 // past.
 func MonoOf(t time.Time) int64 { return processStart.UnixNano() + int64(t.Sub(processStart)) }
 
-// MonoNow returns the current monotonic timestamp, in nanoseconds.
+// MonoNow returns the current monotonic timestamp in nanoseconds, for deadlines and ages that are
+// kept in atomic variables. A timestamp is valid only in the process that took it. It must never be
+// stored or sent.
+//
+// Time.UnixNano is wrong for that purpose because it reads the wall clock: if the clock is set back
+// by an hour, a deadline comes an hour late.
 func MonoNow() int64 { return processStart.UnixNano() + int64(time.Since(processStart)) }
 
 // MonoAfter returns the monotonic timestamp that is d from now.

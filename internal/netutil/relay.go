@@ -7,7 +7,7 @@ const chunkBytes = 32 << 10
 
 // RelayStream copies data in both directions between a connection and a message stream until either
 // ends, and then closes the connection. send must not retain its argument, and is not called after
-// Bytes returns. The caller must then end the stream, because receive may still be blocked.
+// RelayStream returns. The caller must then end the stream, because receive may still be blocked.
 func RelayStream[M interface{ GetData() []byte }](conn net.Conn, send func([]byte) error, receive func() (M, error)) {
 	defer conn.Close()
 	go func() {

@@ -8,7 +8,11 @@ import (
 	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
-// StallFS tracks the creation, writing and syncing of files.
+// StallFS detects a disk that has stopped completing writes, by tracking the creation, writing and
+// syncing of files. It must never delay or change an operation.
+//
+// Pebble's own health check starts a goroutine and a ticker for each open file, which a member with
+// thousands of idle stores cannot afford.
 type StallFS struct {
 	vfs.FS
 	work timeutil.Progress

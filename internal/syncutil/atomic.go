@@ -1,4 +1,3 @@
-// Package atomicmax raises atomic integers, which package sync/atomic cannot do.
 package syncutil
 
 // AtomicInt is an atomic integer, such as *atomic.Int64.

@@ -50,9 +50,6 @@ type memberState struct {
 // Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
 // the cluster has at most Settings.MaxChanges changes per [changesMembers] members.
 type ShardPlan struct {
-	// MayReturn reports whether a removed member that is down may still come back with its data.
-	// Its replicas are then treated like those of a member that is gone. MayReturn may be nil.
-	MayReturn func(member uint64) bool
 	// Space returns a recent measurement of disk space. The plan calls it at most once, and only if
 	// a copy is possible or in progress. If Space is nil, everything fits.
 	Space func() *replication.Space
@@ -66,6 +63,9 @@ type ShardPlan struct {
 	capacity *replication.Capacity
 	view     *clusterstate.View
 	members  map[uint64]*memberState
+	// mayReturn is Snapshot.MayReturn. The replicas of a member that may return are treated like
+	// those of a member that is gone.
+	mayReturn func(member uint64) bool
 	// receivers are the members that may receive replicas, in ascending order of replica count.
 	receivers []*memberState
 	// learners are the learners that have started. They are not among the receivers.
@@ -87,40 +87,39 @@ type ShardPlan struct {
 // Reason explains to operators why the plan adds or removes a replica.
 func (s *ShardPlan) Reason(command *kvdpb.PlacementCommand) string { return s.reasons[command] }
 
-// NewShardPlan builds a ShardPlan from a snapshot of the cluster state. alive(id) reports whether a
-// member is connected. gone(id) reports whether a member has been disconnected for so long that its
-// replicas should be rebuilt elsewhere.
-func NewShardPlan(v *clusterstate.View, alive, gone func(uint64) bool) *ShardPlan {
-	s := &ShardPlan{
-		view: v, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
+// ShardPlan returns the planner that assigns shard replicas to members. It ignores disk space.
+func (s *Snapshot) ShardPlan() *ShardPlan {
+	v := s.View
+	p := &ShardPlan{
+		view: v, mayReturn: s.MayReturn, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
 		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)), reasons: map[*kvdpb.PlacementCommand]string{},
 	}
 	for _, m := range v.Departing {
-		s.members[m.Id] = &memberState{id: m.Id, alive: alive(m.Id), gone: gone(m.Id)}
+		p.members[m.Id] = &memberState{id: m.Id, alive: s.alive(m.Id), gone: s.Gone(m.Id)}
 	}
 	for _, m := range v.Members {
-		st := &memberState{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id), learner: m.Learner}
-		s.members[m.Id] = st
+		st := &memberState{id: m.Id, zone: m.Zone, belongs: true, alive: s.alive(m.Id), gone: s.Gone(m.Id), learner: m.Learner}
+		p.members[m.Id] = st
 		switch {
 		case m.Name == "":
 		case m.Learner:
-			s.learners = append(s.learners, st)
+			p.learners = append(p.learners, st)
 		default:
-			s.receivers = append(s.receivers, st)
-			s.zoned = s.zoned || m.Zone != ""
+			p.receivers = append(p.receivers, st)
+			p.zoned = p.zoned || m.Zone != ""
 		}
 	}
-	s.budget = int(clusterstate.OrDefault(v.Settings.MaxChanges, clusterstate.DefaultMaxChanges)) * max((len(s.receivers)+changesMembers-1)/changesMembers, 1)
+	p.budget = int(clusterstate.OrDefault(v.Settings.MaxChanges, clusterstate.DefaultMaxChanges)) * max((len(p.receivers)+changesMembers-1)/changesMembers, 1)
 	for _, d := range v.Map.All() {
 		for _, r := range d.Replicas {
 			if !r.Leaving || r.Rebuild {
-				s.stateOf(r.Member).replicas++
+				p.stateOf(r.Member).replicas++
 			}
 		}
-		s.count(d)
+		p.count(d)
 	}
-	s.sortReceivers()
-	return s
+	p.sortReceivers()
+	return p
 }
 
 // count adds a shard's replica change in progress, if any, to the plan: it reduces the budget of

@@ -19,8 +19,13 @@ func (e *UnknownFieldError) Error() string {
 		"upgrade this member to the version of the others; its data is intact", e.What)
 }
 
-// CheckKnownFields returns an *Error if the message, or one that it holds, has a field that this
-// build does not know.
+// CheckKnownFields returns an [UnknownFieldError] if the message, or one that it holds, has a field
+// that this build does not know. It must never guess: any field that is not in the message's own
+// descriptor is unknown, whatever it may mean.
+//
+// If a replica applied an entry from a newer build and ignored one of its fields, it would diverge
+// from the other replicas. Replicas therefore check first, and stop with this error, which tells
+// the operator what to do.
 func CheckKnownFields(m proto.Message) error {
 	if m == nil {
 		return nil

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
 )
 
 // Relief holds the callbacks for resource shortages. Each may be nil.
@@ -22,8 +23,15 @@ type Relief struct {
 	Free func() int64
 }
 
-// NewRetrying wraps fs so that it calls r when disk space or file descriptors run out. A nil fs
-// means the operating system's file system.
+// NewRetrying wraps fs so that it calls r when disk space or file descriptors run out. An exhausted
+// disk quota counts as a full disk. A nil fs means the operating system's file system.
+//
+// A store that cannot write its log or its manifest has to terminate the process. Such a write
+// therefore blocks here while a callback frees up resources, and is then retried. To the store, a
+// full disk looks like a slow disk. Compaction can be postponed, so it gets the real error after
+// one attempt to free space, and releases what it had written.
+//
+// The wrapper must never hide any other error, and never retry a failed sync.
 func NewRetrying(fs vfs.FS, r Relief) vfs.FS {
 	if fs == nil {
 		fs = vfs.Default
@@ -318,4 +326,21 @@ func (f quotaFile) SyncData() error { return quotaAsDiskFull(f.File.SyncData()) 
 func (f quotaFile) SyncTo(length int64) (fullSync bool, err error) {
 	fullSync, err = f.File.SyncTo(length)
 	return fullSync, quotaAsDiskFull(err)
+}
+
+const (
+	// minInodes is the number of free inodes below which a disk counts as out of inodes. That many
+	// inodes are enough for a flush or a new store. The margin also keeps the result from flapping
+	// when the member frees a few inodes by deleting its own files.
+	minInodes = 16
+	// minBlocks is the number of free blocks below which a disk counts as full rather than out of
+	// inodes. The distinction is needed because some file systems derive their free inodes from
+	// their free blocks, so a full disk also reports no free inodes.
+	minBlocks = 256
+)
+
+// OutOfInodes reports whether the disk of a directory has free space but almost no free inodes.
+func OutOfInodes(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && st.Files > 0 && st.Ffree < minInodes && st.Bavail >= minBlocks
 }
