@@ -27,7 +27,7 @@ type shardTxns struct {
 	// read from this shard. A shard applies revisions in order, so the replica has all writes up to
 	// it.
 	revision int64
-	// commits and forgotten are those of TailCopy, if the pinned replica is such a copy.
+	// commits and forgotten are those of tailCopy, if the pinned replica is such a copy.
 	commits   []crossshard.Commit
 	forgotten int64
 }

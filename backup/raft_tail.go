@@ -14,20 +14,20 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// RaftLogs is the part of Replicas that a copy needs.
-type RaftLogs interface {
+// raftLogs is the part of Replicas that a copy needs.
+type raftLogs interface {
 	Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error
 	Engine() *mvcc.Engine
 }
 
-// TailCopy is a temporary copy of a replica that has applied the replica's whole log, for a
+// tailCopy is a temporary copy of a replica that has applied the replica's whole log, for a
 // snapshot without quorum. It must never change the running replica or its log.
 //
 // A replica applies an entry only once it knows that the entry is committed, and it does not store
 // that knowledge at once. Without quorum, its log can therefore hold acknowledged writes that it
 // never applies, above all after a restart. The same entries may also be writes that were never
 // acknowledged. Their clients were told that the outcome is unknown.
-type TailCopy struct {
+type tailCopy struct {
 	*shard.Replica
 	// Commits lists the cross-shard commits that the copy has applied in addition to the replica.
 	// Commits up to the revision Forgotten may be missing from the list.
@@ -38,10 +38,10 @@ type TailCopy struct {
 
 var errFound = errors.New("the log has an unapplied command")
 
-// ApplyRaftTail copies a replica into a new directory within parent, and applies the rest of its
-// log. The copy uses hard links, so parent must be on the same file system. ApplyRaftTail returns
+// applyRaftTail copies a replica into a new directory within parent, and applies the rest of its
+// log. The copy uses hard links, so parent must be on the same file system. applyRaftTail returns
 // nil if the replica has applied its whole log.
-func ApplyRaftTail(ctx context.Context, logs RaftLogs, r *shard.Replica, parent string) (*TailCopy, error) {
+func applyRaftTail(ctx context.Context, logs raftLogs, r *shard.Replica, parent string) (*tailCopy, error) {
 	applied, _ := r.Applied()
 	if err := logs.Unapplied(r.Shard(), r.ID(), applied, func([]byte) error { return errFound }); !errors.Is(err, errFound) {
 		return nil, err
@@ -50,14 +50,14 @@ func ApplyRaftTail(ctx context.Context, logs RaftLogs, r *shard.Replica, parent 
 	if err != nil {
 		return nil, err
 	}
-	c := &TailCopy{dir: dir}
+	c := &tailCopy{dir: dir}
 	if err := c.fill(ctx, logs, r); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
 
-func (c *TailCopy) fill(ctx context.Context, logs RaftLogs, r *shard.Replica) (err error) {
+func (c *tailCopy) fill(ctx context.Context, logs raftLogs, r *shard.Replica) (err error) {
 	store := filepath.Join(c.dir, "store")
 	if err := r.Store().Checkpoint(store); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (c *TailCopy) fill(ctx context.Context, logs RaftLogs, r *shard.Replica) (e
 }
 
 // Close deletes the copy.
-func (c *TailCopy) Close() (err error) {
+func (c *tailCopy) Close() (err error) {
 	if c.Replica != nil {
 		err = c.Replica.Close()
 	}

@@ -64,7 +64,7 @@ func (s *Saver) openWholeLog(ctx context.Context, r *shard.Replica, w pinRequest
 	if err := s.makeDir(); err != nil {
 		return nil, err
 	}
-	tail, err := ApplyRaftTail(ctx, s.cfg.Replicas, r, s.cfg.Dir)
+	tail, err := applyRaftTail(ctx, s.cfg.Replicas, r, s.cfg.Dir)
 	if tail == nil {
 		return nil, err
 	}

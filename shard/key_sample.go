@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	capacity    = 512
-	maxKeyBytes = 2048
+	maxSampledRequests = 512
+	maxSampledKeyBytes = 2048
 	// defaultStride is the number of requests per sampled request, until Adapt is called.
 	defaultStride = 64
-	// perInterval is the number of requests to sample between two calls of Adapt.
-	perInterval = capacity / 3
+	// samplesPerInterval is the number of requests to sample between two calls of Adapt.
+	samplesPerInterval = maxSampledRequests / 3
 )
 
 // sampledRequest holds the keys of one request. Its slices are never modified.
@@ -27,14 +27,14 @@ type sampledRequest struct {
 	write      bool
 }
 
-// KeySample holds the keys of a shard's recent requests, and finds the keys at which a split would
+// keySample holds the keys of a shard's recent requests, and finds the keys at which a split would
 // divide the load. It holds at most 512 requests, with two keys of up to 2 KiB each. The zero value
-// is ready to use, and a nil KeySample ignores requests.
+// is ready to use, and a nil keySample ignores requests.
 //
 // A split key must divide the older and the newer half of the sample alike. That excludes ascending
 // keys, whose load would all go to one side. Few requests may cross it, because they would become
 // cross-shard requests.
-type KeySample struct {
+type keySample struct {
 	stride atomic.Int64
 
 	mu struct {
@@ -47,7 +47,7 @@ type KeySample struct {
 }
 
 // Add offers a request to the sample.
-func (s *KeySample) Add(spans []keyspace.Span, write bool) {
+func (s *keySample) Add(spans []keyspace.Span, write bool) {
 	if s == nil || len(spans) == 0 {
 		return
 	}
@@ -60,7 +60,7 @@ func (s *KeySample) Add(spans []keyspace.Span, write bool) {
 	}
 }
 
-func (s *KeySample) take(spans []keyspace.Span, write bool) {
+func (s *keySample) take(spans []keyspace.Span, write bool) {
 	all := spans[0]
 	for _, span := range spans[1:] {
 		if bytes.Compare(span.Start, all.Start) < 0 {
@@ -70,35 +70,35 @@ func (s *KeySample) take(spans []keyspace.Span, write bool) {
 			all.End = span.End
 		}
 	}
-	r := sampledRequest{first: prefix(all.Start, maxKeyBytes), write: write}
+	r := sampledRequest{first: clonePrefix(all.Start, maxSampledKeyBytes), write: write}
 	if !all.IsKey() {
-		r.end = prefix(all.End, maxKeyBytes+1) // the extra byte keeps it above an equal prefix
+		r.end = clonePrefix(all.End, maxSampledKeyBytes+1) // the extra byte keeps it above an equal prefix
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.mu.ring) < capacity {
+	if len(s.mu.ring) < maxSampledRequests {
 		s.mu.ring = append(s.mu.ring, r)
 		return
 	}
 	s.mu.ring[s.mu.next] = r
-	s.mu.next = (s.mu.next + 1) % capacity
+	s.mu.next = (s.mu.next + 1) % maxSampledRequests
 }
 
-func prefix(key []byte, n int) []byte { return bytes.Clone(key[:min(len(key), n)]) }
+func clonePrefix(key []byte, n int) []byte { return bytes.Clone(key[:min(len(key), n)]) }
 
 // Adapt sets the sampling rate so that the sample covers the last three intervals between calls.
 // total is a cumulative count of the requests.
-func (s *KeySample) Adapt(total int64) {
+func (s *keySample) Adapt(total int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.total > 0 {
-		s.stride.Store(max((total-s.mu.total)/perInterval, 1))
+		s.stride.Store(max((total-s.mu.total)/samplesPerInterval, 1))
 	}
 	s.mu.total = total
 }
 
 // within returns the sampled requests that start in a span, oldest first.
-func (s *KeySample) within(span keyspace.Span) []sampledRequest {
+func (s *keySample) within(span keyspace.Span) []sampledRequest {
 	s.mu.Lock()
 	all := slices.Concat(s.mu.ring[s.mu.next:], s.mu.ring[:s.mu.next])
 	s.mu.Unlock()
@@ -106,37 +106,37 @@ func (s *KeySample) within(span keyspace.Span) []sampledRequest {
 }
 
 const (
-	// minRequests is the smallest sample that allows a conclusion.
-	minRequests = 128
-	// minShare is the least part of the requests on each side of a boundary.
-	minShare = 0.2
-	// maxDrift is how much a boundary's share may differ between the halves of the sample.
-	maxDrift = 0.2
+	// minSampledRequests is the smallest sample that allows a conclusion.
+	minSampledRequests = 128
+	// minBoundaryShare is the least part of the requests on each side of a boundary.
+	minBoundaryShare = 0.2
+	// maxBoundaryDrift is how much a boundary's share may differ between the halves of the sample.
+	maxBoundaryDrift = 0.2
 	// maxCrossingWrites and maxCrossingReads limit the share of requests that cross a boundary.
 	maxCrossingWrites = 0.003
 	maxCrossingReads  = 0.1
-	// resolution is the least difference between the shares of two reported boundaries.
-	resolution = 0.02
+	// boundaryResolution is the least difference between the shares of two reported boundaries.
+	boundaryResolution = 0.02
 )
 
 // The reasons why a sample has no boundary. They complete "splitting would not help, because".
 const (
-	hotKey   = "most of its requests use one key"
-	drifting = "its requests keep moving to new keys, as with ascending keys"
-	crossing = "its transactions or range requests would span both parts"
+	hotKeyObstacle   = "most of its requests use one key"
+	driftObstacle    = "its requests keep moving to new keys, as with ascending keys"
+	crossingObstacle = "its transactions or range requests would span both parts"
 )
 
-// SplitBoundary is a possible split key. Share is the part of the requests below it.
-type SplitBoundary struct {
+// splitBoundary is a possible split key. Share is the part of the requests below it.
+type splitBoundary struct {
 	Key   []byte
 	Share float64
 }
 
 // Boundaries returns the keys that divide a span's requests, in ascending order, or else the reason
 // why there are none. Both results are empty if the sample is too small.
-func (s *KeySample) Boundaries(span keyspace.Span) (found []SplitBoundary, obstacle string) {
+func (s *keySample) Boundaries(span keyspace.Span) (found []splitBoundary, obstacle string) {
 	requests := s.within(span)
-	if len(requests) < minRequests {
+	if len(requests) < minSampledRequests {
 		return nil, ""
 	}
 	n := float64(len(requests))
@@ -146,9 +146,9 @@ func (s *KeySample) Boundaries(span keyspace.Span) (found []SplitBoundary, obsta
 	}
 	slices.SortFunc(order, func(i, j int) int { return bytes.Compare(requests[i].first, requests[j].first) })
 	ranges := slices.DeleteFunc(slices.Clone(requests), func(r sampledRequest) bool { return r.end == nil })
-	obstacle = hotKey
+	obstacle = hotKeyObstacle
 	if len(ranges) > len(requests)/2 {
-		obstacle = crossing
+		obstacle = crossingObstacle
 	}
 	lead := 0 // older minus newer requests below the key
 	for below := 1; below < len(order); below++ {
@@ -156,14 +156,14 @@ func (s *KeySample) Boundaries(span keyspace.Span) (found []SplitBoundary, obsta
 		if order[below-1] < len(order)/2 {
 			lead += 2
 		}
-		b := SplitBoundary{requests[order[below]].first, float64(below) / n}
+		b := splitBoundary{requests[order[below]].first, float64(below) / n}
 		switch {
-		case bytes.Equal(b.Key, requests[order[below-1]].first) || min(b.Share, 1-b.Share) < minShare:
-		case len(found) > 0 && b.Share-found[len(found)-1].Share < resolution:
-		case math.Abs(float64(lead)) > maxDrift*n/2:
-			obstacle = drifting
+		case bytes.Equal(b.Key, requests[order[below-1]].first) || min(b.Share, 1-b.Share) < minBoundaryShare:
+		case len(found) > 0 && b.Share-found[len(found)-1].Share < boundaryResolution:
+		case math.Abs(float64(lead)) > maxBoundaryDrift*n/2:
+			obstacle = driftObstacle
 		case crossed(ranges, b.Key, n):
-			obstacle = crossing
+			obstacle = crossingObstacle
 		default:
 			found = append(found, b)
 		}
@@ -191,9 +191,9 @@ func crossed(ranges []sampledRequest, key []byte, n float64) bool {
 
 // Median returns the key that comes closest to halving a span's requests. It returns nil if there
 // are too few, or if one side would have less than a quarter of them.
-func (s *KeySample) Median(span keyspace.Span) (key []byte) {
+func (s *keySample) Median(span keyspace.Span) (key []byte) {
 	requests := s.within(span)
-	if len(requests) < minRequests/2 {
+	if len(requests) < minSampledRequests/2 {
 		return nil
 	}
 	slices.SortFunc(requests, func(x, y sampledRequest) int { return bytes.Compare(x.first, y.first) })

@@ -20,9 +20,9 @@ func keys(numbers ...int) (spans []keyspace.Span) {
 // scatter maps consecutive numbers evenly to 0..999.
 func scatter(i int) int { return i * 619 % 1000 }
 
-func filled(write bool, request func(i int) []keyspace.Span) *KeySample {
-	s := &KeySample{}
-	for i := range 2*capacity + 100 {
+func filled(write bool, request func(i int) []keyspace.Span) *keySample {
+	s := &keySample{}
+	for i := range 2*maxSampledRequests + 100 {
 		s.take(request(i), write)
 	}
 	return s
@@ -36,18 +36,18 @@ func TestBoundariesExistOnlyWhereASplitHelps(t *testing.T) {
 		return keys(scatter(i))
 	}
 	for name, c := range map[string]struct {
-		sample   *KeySample
+		sample   *keySample
 		obstacle string
 	}{
 		"uniform":            {filled(true, func(i int) []keyspace.Span { return keys(scatter(i)) }), ""},
 		"two queues":         {filled(true, func(i int) []keyspace.Span { return keys(i%2*10_000 + i) }), ""},
 		"pairs of neighbors": {filled(true, func(i int) []keyspace.Span { return keys(2*scatter(i), 2*scatter(i)+1) }), ""},
 		"a few wide reads":   {filled(false, sometimesWide), ""},
-		"a few wide writes":  {filled(true, sometimesWide), crossing},
-		"lists":              {filled(false, func(int) []keyspace.Span { return keys(0, 999) }), crossing},
-		"one key":            {filled(true, func(int) []keyspace.Span { return keys(7) }), hotKey},
-		"ascending":          {filled(true, func(i int) []keyspace.Span { return keys(i) }), drifting},
-		"descending":         {filled(true, func(i int) []keyspace.Span { return keys(9999 - i) }), drifting},
+		"a few wide writes":  {filled(true, sometimesWide), crossingObstacle},
+		"lists":              {filled(false, func(int) []keyspace.Span { return keys(0, 999) }), crossingObstacle},
+		"one key":            {filled(true, func(int) []keyspace.Span { return keys(7) }), hotKeyObstacle},
+		"ascending":          {filled(true, func(i int) []keyspace.Span { return keys(i) }), driftObstacle},
+		"descending":         {filled(true, func(i int) []keyspace.Span { return keys(9999 - i) }), driftObstacle},
 	} {
 		found, obstacle := c.sample.Boundaries(keyspace.Users())
 		require.Equal(t, c.obstacle, obstacle, name)
@@ -59,7 +59,7 @@ func TestBoundariesReportTheShareBelowThem(t *testing.T) {
 	s := filled(false, func(i int) []keyspace.Span { return keys(scatter(i)) })
 	found, _ := s.Boundaries(keyspace.Users())
 	require.Greater(t, len(found), 20)
-	for _, b := range append(found, SplitBoundary{s.Median(keyspace.Users()), 0.5}) {
+	for _, b := range append(found, splitBoundary{s.Median(keyspace.Users()), 0.5}) {
 		near := keys(int(1000*b.Share)-20, int(1000*b.Share)+20)
 		require.True(t, keyspace.Span{Start: near[0].Start, End: near[1].Start}.Contains(b.Key), "%q at %v", b.Key, b.Share)
 	}
@@ -76,14 +76,14 @@ func TestMedianNeedsAQuarterOfTheRequestsOnEachSide(t *testing.T) {
 }
 
 func TestSampleIsBoundedAndFollowsTheRequestRate(t *testing.T) {
-	s := &KeySample{}
+	s := &keySample{}
 	s.Adapt(1e9)
-	s.Adapt(1e9 + 1000*perInterval)
+	s.Adapt(1e9 + 1000*samplesPerInterval)
 	require.EqualValues(t, 1000, s.stride.Load())
-	s.Adapt(1e9 + 1000*perInterval + 5)
-	for range 2 * capacity {
+	s.Adapt(1e9 + 1000*samplesPerInterval + 5)
+	for range 2 * maxSampledRequests {
 		s.Add([]keyspace.Span{keyspace.UserSpan([]byte(strings.Repeat("k", 10_000)), nil)}, true)
 	}
-	require.Len(t, s.mu.ring, capacity)
-	require.Len(t, s.mu.ring[0].first, maxKeyBytes)
+	require.Len(t, s.mu.ring, maxSampledRequests)
+	require.Len(t, s.mu.ring[0].first, maxSampledKeyBytes)
 }

@@ -91,7 +91,7 @@ func (r *Replica) SampleRequests(on bool) (boundaries []*kvdpb.LoadBoundary, obs
 		return nil, ""
 	}
 	if s == nil {
-		s = new(KeySample)
+		s = new(keySample)
 		r.traffic.sample.Store(s)
 	}
 	s.Adapt(r.traffic.reads.Load() + r.traffic.writes.Load())
@@ -164,8 +164,8 @@ type traffic struct {
 	batchedReads atomic.Int64
 	// writeSample has the keys of some writes. sample includes reads, and exists only while the
 	// balancer looks for split keys.
-	writeSample KeySample
-	sample      atomic.Pointer[KeySample]
+	writeSample keySample
+	sample      atomic.Pointer[keySample]
 
 	mu struct {
 		sync.Mutex

@@ -46,7 +46,7 @@ func (s *Scheduler) Decide(snap Snapshot, now time.Duration) (steps []Step, next
 		r.callAgain(replication.LostAfter - down)
 		r.callAgain(clusterstate.RepairAfter(snap.View.Settings) - down)
 	}
-	if len(r.plan.Commands()) > 0 { // the rules after the first command have yet to run
+	if len(r.plan.commands) > 0 { // the rules after the first command have yet to run
 		r.callAgain(retryAfter)
 	}
 	return r.steps, r.next
@@ -60,7 +60,7 @@ func (r *round) applyRules() {
 
 // noteEvenness records how long replicas have been uneven over zones or members.
 func (r *round) noteEvenness() {
-	uneven := !r.plan.Even()
+	uneven := !r.plan.even()
 	if uneven && !r.uneven {
 		r.unevenSince = r.now
 	}
@@ -161,7 +161,7 @@ func (s *Scheduler) newRound(snap *Snapshot, now time.Duration) *round {
 
 func (r *round) newPlan() {
 	r.plan, r.space = r.snap.ShardPlan(), nil
-	r.plan.Held, r.plan.Occupied = r.held, r.occupied
+	r.plan.held, r.plan.occupied = r.held, r.occupied
 	if r.snap.Space != nil {
 		r.plan.Space = func() *replication.Space {
 			r.space = r.snap.Space(r.fresh)
@@ -170,17 +170,17 @@ func (r *round) newPlan() {
 	}
 	for _, op := range r.table {
 		if op.Kind == Merge {
-			r.plan.Absorb(op.Shards[1])
+			r.plan.absorb(op.Shards[1])
 		}
 	}
 }
 
 // place applies a rule to the plan, and starts its commands.
 func (r *round) place(rule func(*ShardPlan)) {
-	plan, before := r.plan, len(r.plan.Commands())
+	plan, before := r.plan, len(r.plan.commands)
 	r.placed = append(r.placed, rule)
 	rule(plan)
-	if len(plan.Commands()) == before {
+	if len(plan.commands) == before {
 		return
 	}
 	r.refresh()
@@ -208,8 +208,8 @@ func (r *round) refresh() {
 
 // startCommands starts an operation for each of the plan's commands from the given index on.
 func (r *round) startCommands(from int) {
-	for _, cmd := range r.plan.Commands()[from:] {
-		r.start(Step{Operation: replicaOperation(r.snap, cmd, r.plan.Reason(cmd)), Command: cmd})
+	for _, cmd := range r.plan.commands[from:] {
+		r.start(Step{Operation: replicaOperation(r.snap, cmd, r.plan.reasons[cmd]), Command: cmd})
 	}
 }
 

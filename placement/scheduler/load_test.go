@@ -34,7 +34,7 @@ func TestMovesForLoadFollowThePlacementRules(t *testing.T) {
 	for i := range uint64(clusterstate.DefaultMaxChanges + 1) {
 		require.Equal(t, i < clusterstate.DefaultMaxChanges, p.Reserve(shard+i, 1, 4))
 	}
-	require.EqualValues(t, 4, p.Reserved(shard).GetAddReplica().GetMember())
+	require.EqualValues(t, 4, p.reserved(shard).GetAddReplica().GetMember())
 	z.Elastic.Settings = &kvdpb.ClusterSettings{BalanceReplicas: proto.Bool(false)}
 	require.False(t, z.plan().CanMove(shard, 1, 4))
 }

@@ -62,7 +62,7 @@ func (s *Scheduler) mergeOf(shard uint64) *Operation {
 func (r *round) startMerge(d balance.Decision) {
 	op := r.addMerge(d.Shard, d.Right, d.Why, r.now)
 	op.ForLoad, r.occupied[d.Shard], r.occupied[d.Right] = true, true, true
-	r.plan.Absorb(d.Right)
+	r.plan.absorb(d.Right)
 	r.continueMerge(op)
 }
 
@@ -113,7 +113,7 @@ func (r *round) continueMerge(op *Operation) {
 	case !fits:
 		r.end(op, op.notMerged(codes.ResourceExhausted, fmt.Sprintf("%s lacks the space for a replica of shard %d", r.snap.View.Name(to), right.Shard)))
 	default:
-		r.take(Step{Operation: op, Command: r.plan.MoveToMerge(right, from, to)})
+		r.take(Step{Operation: op, Command: r.plan.moveToMerge(right, from, to)})
 	}
 }
 

@@ -63,8 +63,8 @@ func (s *ShardPlan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Repli
 	return n
 }
 
-// SpreadZones is the rule that moves apart the replicas of a shard that share a zone.
-func (s *ShardPlan) SpreadZones() {
+// spreadZones is the rule that moves apart the replicas of a shard that share a zone.
+func (s *ShardPlan) spreadZones() {
 	if len(s.commands) == 0 && !s.repairing && s.zoned && s.repairs() {
 		s.moveAll(s.moveAcrossZones, zonesReason)
 	}
@@ -96,7 +96,7 @@ func (s *ShardPlan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberSt
 	most := 0
 	for _, r := range d.Replicas {
 		giver := s.stateOf(r.Member)
-		if giver.replicas <= most || chosenOwner(d, r) || s.Held.Has(d.Shard, r.Member) {
+		if giver.replicas <= most || chosenOwner(d, r) || s.held.Has(d.Shard, r.Member) {
 			continue
 		}
 		sameZone := s.inZone(d, giver.zone, r)
@@ -113,11 +113,11 @@ func (s *ShardPlan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberSt
 	return from, to
 }
 
-// EvenCounts is the rule that gives the members equal numbers of replicas. It first moves replicas
+// evenCounts is the rule that gives the members equal numbers of replicas. It first moves replicas
 // from members above the mean count to members below it. Other moves wait while such a member is
 // being filled, because later moves would make up for most of them. That saves a tenth of the
 // copies after members have joined.
-func (s *ShardPlan) EvenCounts() {
+func (s *ShardPlan) evenCounts() {
 	if len(s.commands) > 0 || s.repairing || s.sameCounts() || !s.balances() {
 		return
 	}
@@ -139,10 +139,10 @@ func (s *ShardPlan) EvenCounts() {
 	}
 }
 
-// Even reports whether the replicas are balanced. Without zones, that means that the members'
+// even reports whether the replicas are balanced. Without zones, that means that the members'
 // replica counts differ by at most one. With zones, it means that no move would improve the spread
 // over zones or the counts.
-func (s *ShardPlan) Even() bool {
+func (s *ShardPlan) even() bool {
 	same := s.sameCounts()
 	if !s.zoned {
 		return same
@@ -173,9 +173,9 @@ func (s *ShardPlan) sameCounts() bool {
 	return true
 }
 
-// Relieve is the rule that moves replicas off the members that are short of space, always from the
+// relieve is the rule that moves replicas off the members that are short of space, always from the
 // fullest member that can be helped. Package replication explains why these moves come to an end.
-func (s *ShardPlan) Relieve() {
+func (s *ShardPlan) relieve() {
 	if len(s.commands) > 0 || !s.balances() || len(s.receivers) <= s.target || s.budget <= 0 || !s.measure() {
 		return
 	}
@@ -186,7 +186,7 @@ func (s *ShardPlan) Relieve() {
 	}
 	// Restore the spread over zones first, without the usual delay. Otherwise these moves would
 	// fill a zone that has returned with replicas that do not improve the spread.
-	s.SpreadZones()
+	s.spreadZones()
 	if len(s.commands) > 0 {
 		return
 	}
@@ -275,9 +275,9 @@ func (s *ShardPlan) Reserve(shard, from, to uint64) bool {
 	return true
 }
 
-// Reserved returns the command that starts a shard's reserved move, or nil. The placement group
+// reserved returns the command that starts a shard's reserved move, or nil. The placement group
 // rejects the command if the shard's replicas have changed since.
-func (s *ShardPlan) Reserved(shard uint64) *kvdpb.PlacementCommand {
+func (s *ShardPlan) reserved(shard uint64) *kvdpb.PlacementCommand {
 	for _, c := range s.commands {
 		if c.GetAddReplica().GetShard() == shard {
 			return c

@@ -59,7 +59,7 @@ func (s *ShardPlan) Needs() (needs []ShardNeed) {
 	needs = append(needs, s.reliefNeeds()...)
 	if s.starts(countsReason) {
 		needs = append(needs, ShardNeed{What: "even out replica counts", Reason: countsReason})
-	} else if !crowded && !s.Even() {
+	} else if !crowded && !s.even() {
 		needs = append(needs, ShardNeed{What: "even out replica counts", Reason: countsReason, Obstacle: s.countsObstacle()})
 	}
 	return needs
@@ -210,7 +210,7 @@ func (s *ShardPlan) Waiting() (all []WaitingCopy) {
 // and the list of operations both use it, so that they agree.
 func (s *ShardPlan) waitsForSpace(d *kvdpb.Descriptor) (WaitingCopy, bool) {
 	candidates, forZones := s.candidates(d)
-	if len(candidates) == 0 || !s.measure() || s.Reserved(d.Shard) != nil ||
+	if len(candidates) == 0 || !s.measure() || s.reserved(d.Shard) != nil ||
 		slices.ContainsFunc(candidates, func(st *memberState) bool { return !s.capacity.Measured(st.id) || s.fits(d, st) }) {
 		return WaitingCopy{}, false
 	}

@@ -58,7 +58,7 @@ func (s *ShardPlan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 	}
 }
 
-// Repair is the rule that gives every shard its replica count on running members. It starts with
+// repair is the rule that gives every shard its replica count on running members. It starts with
 // the shards that have the fewest healthy replicas:
 //
 //   - A replica on a removed member that is down is dropped if the shard has a quorum without it.
@@ -70,7 +70,7 @@ func (s *ShardPlan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 //   - A removed member whose data does not fit elsewhere loses no replica until it is gone.
 //   - An over-replicated shard loses a replica.
 //   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
-func (s *ShardPlan) Repair() {
+func (s *ShardPlan) repair() {
 	s.markRemovals()
 	s.limitRise()
 	if len(s.commands) > 0 || !s.repairs() {

@@ -45,19 +45,19 @@ func (r *round) cancelCopies() {
 			}
 		}
 	}
-	r.place((*ShardPlan).CancelStuck)
+	r.place((*ShardPlan).cancelStuck)
 }
 
 // repair gives every shard its replica count on running members.
-func (r *round) repair() { r.place((*ShardPlan).Repair) }
+func (r *round) repair() { r.place((*ShardPlan).repair) }
 
 // relieveDisks moves replicas off the members that are short of space.
-func (r *round) relieveDisks() { r.place((*ShardPlan).Relieve) }
+func (r *round) relieveDisks() { r.place((*ShardPlan).relieve) }
 
 // spreadZones moves apart the replicas of a shard that share a zone.
 func (r *round) spreadZones() {
 	if r.settled() {
-		r.place((*ShardPlan).SpreadZones)
+		r.place((*ShardPlan).spreadZones)
 	}
 }
 
@@ -65,7 +65,7 @@ func (r *round) spreadZones() {
 // load have placed.
 func (r *round) evenCounts() {
 	if r.settled() {
-		r.place((*ShardPlan).EvenCounts)
+		r.place((*ShardPlan).evenCounts)
 	}
 }
 
@@ -93,7 +93,7 @@ func (r *round) applyLoadRules() {
 		}
 	}
 	r.held = r.balancer.Held(o)
-	r.plan.Held = r.held
+	r.plan.held = r.held
 }
 
 // firstStep returns the step that carries out a split, a move or a transfer.
@@ -101,7 +101,7 @@ func (r *round) firstStep(d balance.Decision) Step {
 	op := &Operation{Kind: Transfer, Shards: []uint64{d.Shard}, What: fmt.Sprintf("let any member own shard %d", d.Shard)}
 	switch d.Kind {
 	case balance.Move:
-		cmd := r.plan.Reserved(d.Shard)
+		cmd := r.plan.reserved(d.Shard)
 		return Step{Operation: replicaOperation(r.snap, cmd, ""), Command: cmd}
 	case balance.Split:
 		keys := slices.Concat([][]byte{d.Key}, d.MoreKeys)

@@ -53,12 +53,12 @@ type ShardPlan struct {
 	// Space returns a recent measurement of disk space. The plan calls it at most once, and only if
 	// a copy is possible or in progress. If Space is nil, everything fits.
 	Space func() *replication.Space
-	// Held lists the replicas that are not moved to even out the counts.
-	Held balance.Held
-	// Occupied lists the shards that an operation holds, although their descriptors may not show
-	// it. Only repairs change the replicas of such a shard.
-	Occupied map[uint64]bool
 
+	// held lists the replicas that are not moved to even out the counts.
+	held balance.Held
+	// occupied lists the shards that an operation holds, although their descriptors may not show
+	// it. Only repairs change the replicas of such a shard.
+	occupied map[uint64]bool
 	space    *replication.Space
 	capacity *replication.Capacity
 	view     *clusterstate.View
@@ -80,12 +80,10 @@ type ShardPlan struct {
 	// repairing is true while a repair is in progress. It suspends balancing.
 	repairing bool
 	budget    int
-	commands  []*kvdpb.PlacementCommand
-	reasons   map[*kvdpb.PlacementCommand]string
+	// commands are those that the rules have added so far. reasons explains each to operators.
+	commands []*kvdpb.PlacementCommand
+	reasons  map[*kvdpb.PlacementCommand]string
 }
-
-// Reason explains to operators why the plan adds or removes a replica.
-func (s *ShardPlan) Reason(command *kvdpb.PlacementCommand) string { return s.reasons[command] }
 
 // ShardPlan returns the planner that assigns shard replicas to members. It ignores disk space.
 func (s *Snapshot) ShardPlan() *ShardPlan {
@@ -198,9 +196,6 @@ func (s *ShardPlan) release(d *kvdpb.Descriptor, r *kvdpb.Replica) {
 	}
 }
 
-// Commands returns the commands that the rules have added so far.
-func (s *ShardPlan) Commands() []*kvdpb.PlacementCommand { return s.commands }
-
 const (
 	zonesReason   = "several of the shard's replicas share a zone"
 	spaceReason   = "the old member is short of disk space"
@@ -216,12 +211,12 @@ func (s *ShardPlan) balances() bool {
 
 // idle reports whether no operation holds a shard.
 func (s *ShardPlan) idle(d *kvdpb.Descriptor) bool {
-	return clusterstate.Doing(s.view.Map, d) == "" && !s.Occupied[d.Shard]
+	return clusterstate.Doing(s.view.Map, d) == "" && !s.occupied[d.Shard]
 }
 
-// Absorb counts the merge of a shard into its left neighbor as finished: the shard's replicas no
+// absorb counts the merge of a shard into its left neighbor as finished: the shard's replicas no
 // longer add to their members' replica counts. Call it at most once per shard.
-func (s *ShardPlan) Absorb(shard uint64) {
+func (s *ShardPlan) absorb(shard uint64) {
 	d := s.view.Map.ByID(shard)
 	if d == nil {
 		return
@@ -267,8 +262,8 @@ func (s *ShardPlan) Fits(d *kvdpb.Descriptor, member uint64) (fits, known bool) 
 	return s.fits(d, s.stateOf(member)), !s.measure() || s.capacity.Measured(member)
 }
 
-// MoveToMerge adds the move of an absorbed shard's replica to the plan, and returns its command.
-func (s *ShardPlan) MoveToMerge(d *kvdpb.Descriptor, from, to uint64) *kvdpb.PlacementCommand {
+// moveToMerge adds the move of an absorbed shard's replica to the plan, and returns its command.
+func (s *ShardPlan) moveToMerge(d *kvdpb.Descriptor, from, to uint64) *kvdpb.PlacementCommand {
 	s.stateOf(from).replicas++ // an absorbed shard counts on neither member
 	s.stateOf(to).replicas--
 	s.add(d, s.stateOf(to), d.ReplicaOn(from), "a merge needs both shards on the same members")

@@ -111,10 +111,10 @@ func (s *ShardPlan) spreads(d *kvdpb.Descriptor, st *memberState) bool {
 	})
 }
 
-// CancelStuck is the rule that cancels the copies that wait for disk space or make no progress, so
+// cancelStuck is the rule that cancels the copies that wait for disk space or make no progress, so
 // that they are planned again. A repair for which there is no better place continues, but no longer
 // counts toward the limit on concurrent changes.
-func (s *ShardPlan) CancelStuck() {
+func (s *ShardPlan) cancelStuck() {
 	for _, d := range s.view.Map.Live() {
 		r := d.Changing()
 		if !r.GetJoining() || !s.measure() || !s.stuck(d, r) {

@@ -103,7 +103,7 @@ func TestReplicasSpreadOverZones(t *testing.T) {
 			shards, counts := z.settle()
 			require.Equal(t, map[string]int{c.want: 12}, shards)
 			require.Equal(t, c.counts, counts)
-			require.True(t, z.plan().Even())
+			require.True(t, z.plan().even())
 		})
 	}
 }
@@ -125,7 +125,7 @@ func TestReplicasStaySpreadOverZonesAfterMemberRemovalOrOutage(t *testing.T) {
 
 func TestReplicasMoveAcrossZonesOnlyWhenBalancingIsAllowed(t *testing.T) {
 	z := newZoned(t, "aabc", 1, 2, 3)
-	require.False(t, z.plan().Even())
+	require.False(t, z.plan().even())
 	automatic := z.snapshot()
 	automatic.Requested = false
 	require.Empty(t, commandsOf(New().Decide(*automatic, 0)), "a merge may be bringing replicas together")

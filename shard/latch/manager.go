@@ -100,9 +100,9 @@ func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) (status
 	if m.writers.Load() == 0 {
 		return Granted
 	}
-	var wide SpanSet
+	var wide spanSet
 	if len(spans) >= wideFrom {
-		wide, spans = NewSpanSet(slices.Clone(spans)), nil
+		wide, spans = newSpanSet(slices.Clone(spans)), nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

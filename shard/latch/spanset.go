@@ -8,15 +8,15 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// SpanSet is a union of spans. Its elements are sorted and not empty, and they neither overlap nor
+// spanSet is a union of spans. Its elements are sorted and not empty, and they neither overlap nor
 // touch.
 //
 // It answers containment and overlap queries in logarithmic time. Transactions can name tens of
 // thousands of spans, so comparing each key with each span is too slow.
-type SpanSet []keyspace.Span
+type spanSet []keyspace.Span
 
-// NewSpanSet returns the union of spans. It reuses the slice, and the result aliases the keys.
-func NewSpanSet(spans []keyspace.Span) SpanSet {
+// newSpanSet returns the union of spans. It reuses the slice, and the result aliases the keys.
+func newSpanSet(spans []keyspace.Span) spanSet {
 	spans = slices.DeleteFunc(spans, keyspace.Span.Empty)
 	slices.SortFunc(spans, func(a, b keyspace.Span) int { return bytes.Compare(a.Start, b.Start) })
 	set := spans[:0]
@@ -33,7 +33,7 @@ func NewSpanSet(spans []keyspace.Span) SpanSet {
 }
 
 // from returns the first span that ends after key, or the empty span.
-func (s SpanSet) from(key []byte) keyspace.Span {
+func (s spanSet) from(key []byte) keyspace.Span {
 	i := sort.Search(len(s), func(i int) bool { return bytes.Compare(key, s[i].End) < 0 })
 	if i == len(s) {
 		return keyspace.Span{}
@@ -42,13 +42,13 @@ func (s SpanSet) from(key []byte) keyspace.Span {
 }
 
 // Contains reports whether key is in the set.
-func (s SpanSet) Contains(key []byte) bool { return s.from(key).Contains(key) }
+func (s spanSet) Contains(key []byte) bool { return s.from(key).Contains(key) }
 
 // ContainsSpan reports whether every key of span is in the set.
-func (s SpanSet) ContainsSpan(span keyspace.Span) bool { return s.from(span.Start).ContainsSpan(span) }
+func (s spanSet) ContainsSpan(span keyspace.Span) bool { return s.from(span.Start).ContainsSpan(span) }
 
 // Overlaps reports whether some key of span is in the set.
-func (s SpanSet) Overlaps(span keyspace.Span) bool { return s.from(span.Start).Overlaps(span) }
+func (s spanSet) Overlaps(span keyspace.Span) bool { return s.from(span.Start).Overlaps(span) }
 
 // Hull returns the smallest span that contains all of spans.
 func Hull(spans []keyspace.Span) (hull keyspace.Span) {

@@ -18,7 +18,7 @@ func TestSpanSetLookupsMatchLinearSearch(t *testing.T) {
 	})
 	rapid.Check(t, func(t *rapid.T) {
 		spans, query := rapid.SliceOfN(span, 0, 6).Draw(t, "spans"), span.Draw(t, "query")
-		set := NewSpanSet(slices.Clone(spans))
+		set := newSpanSet(slices.Clone(spans))
 		all, some := true, false
 		for k := range byte(keys) {
 			key := []byte{k}

@@ -11,7 +11,7 @@ const wideFrom = 16
 
 // Coverage is the set of keys that a request has latched.
 type Coverage struct {
-	all, written SpanSet
+	all, written spanSet
 }
 
 // CoverageOf merges latches. The result aliases their keys.
@@ -23,7 +23,7 @@ func CoverageOf(latches []Latch) Coverage {
 			written = append(written, l.Span)
 		}
 	}
-	return Coverage{all: NewSpanSet(all), written: NewSpanSet(written)}
+	return Coverage{all: newSpanSet(all), written: newSpanSet(written)}
 }
 
 // Covers reports whether all keys of span are latched.
@@ -53,7 +53,7 @@ func (m *Manager) blockWideLocked(g *Guard, c Coverage) {
 }
 
 // waitWideLocked makes g wait for the guards that hold a write latch on any key of spans.
-func (m *Manager) waitWideLocked(g *Guard, spans SpanSet) {
+func (m *Manager) waitWideLocked(g *Guard, spans spanSet) {
 	for i := range spans {
 		m.visitPointsLocked(&spans[i], func(p *point) bool {
 			if p.holder != nil {
