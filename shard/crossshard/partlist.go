@@ -21,7 +21,7 @@ import (
 // Invariants:
 //
 //  1. Both forms hold the same participants in the same order, so the protocol does not depend on
-//     the form. A message has only one form. Code that reads a list must use this file.
+//     the form. A message has only one form. Code that reads a list must use these functions.
 //  2. An owner logs a packed list only if [ContainsPart] has accepted the list. So all replicas can
 //     read every stored list to its end.
 

@@ -77,7 +77,8 @@ func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
 func TestOptionalOwnershipTransfersWaitWhileRaftIsOverloaded(t *testing.T) {
 	strained := true
 	p := &fakePlacement{sequencer: 20}
-	m := assemble(withDefaults(Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Overloaded: func() bool { return strained }}), nil)
+	m := assemble(withDefaults(Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none,
+		Overloaded: func() bool { return strained }}), nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30)}
 	r, err := shard.New(shard.Config{
 		Member: 10, Incarnation: 1, Shard: 2, Replica: 1, Descriptor: d, Dir: t.TempDir(), Engine: &mvcc.Engine{}, Workers: &shard.Workers{},
@@ -146,7 +147,8 @@ func TestNewShardElectsTheMemberThatShouldOwnIt(t *testing.T) {
 		{sequencer: 40, want: 10},
 		{want: 10},
 	} {
-		m := assemble(withDefaults(Config{Member: 10, Placement: &fakePlacement{sequencer: c.sequencer}, Alive: func(uint64) bool { return true }, Leaves: none}), nil)
+		m := assemble(withDefaults(Config{Member: 10, Placement: &fakePlacement{sequencer: c.sequencer}, Alive: func(uint64) bool { return true },
+			Leaves: none}), nil)
 		d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), Initial: replicas(10, 20, 30), PreferredOwner: c.preferred}
 		require.Equal(t, d.ReplicaOn(c.want).Replica, m.firstCandidate(t.Context(), d), "%+v", c)
 	}
