@@ -58,7 +58,7 @@ func (s *ShardPlan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 	}
 }
 
-// Repair is the rule that gives every shard its replica count on running members. It starts with
+// repair is the rule that gives every shard its replica count on running members. It starts with
 // the shards that have the fewest healthy replicas:
 //
 //   - A replica on a removed member that is down is dropped if the shard has a quorum without it.
@@ -70,7 +70,7 @@ func (s *ShardPlan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 //   - A removed member whose data does not fit elsewhere loses no replica until it is gone.
 //   - An over-replicated shard loses a replica.
 //   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
-func (s *ShardPlan) Repair() {
+func (s *ShardPlan) repair() {
 	s.markRemovals()
 	s.limitRise()
 	if len(s.commands) > 0 || !s.repairs() {
@@ -106,7 +106,7 @@ func (s *ShardPlan) weakenedByDeadVoters(d *kvdpb.Descriptor) bool {
 // dead reports whether a member was removed, is down, and is not expected to return.
 func (s *ShardPlan) dead(member uint64) bool {
 	st := s.stateOf(member)
-	return !st.belongs && !st.alive && !s.view.AwaitsSpace(member) && (s.MayReturn == nil || !s.MayReturn(member))
+	return !st.belongs && !st.alive && !s.view.AwaitsSpace(member) && (s.mayReturn == nil || !s.mayReturn(member))
 }
 
 // followMembership plans the changes that a promotion or the removal of a dead member waits for.
