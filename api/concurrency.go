@@ -26,7 +26,7 @@ import (
 type concurrencyServer struct {
 	v3lockpb.UnsafeLockServer
 	v3electionpb.UnsafeElectionServer
-	inner *LocalServices
+	inner *localServices
 	// stopping is canceled when the server stops.
 	stopping context.Context
 	// grace is how long a canceled call may take to clean up, that is, to delete the key with which
@@ -37,13 +37,13 @@ type concurrencyServer struct {
 // advisedConn is an in-process connection that remembers the last error with status details (see
 // admission.WithAdvice). etcd's client drops those details, so restoreStatus takes them from here.
 type advisedConn struct {
-	*LocalConn
+	*localConn
 	last atomic.Pointer[status.Status]
 }
 
 // Invoke implements grpc.ClientConnInterface.
 func (c *advisedConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	err := c.LocalConn.Invoke(ctx, method, args, reply, opts...)
+	err := c.localConn.Invoke(ctx, method, args, reply, opts...)
 	if s := status.Convert(err); len(s.Details()) > 0 {
 		c.last.Store(s)
 	}
@@ -68,7 +68,7 @@ type connKey struct{}
 // client creates an in-process etcd client that acts as the user of the call in ctx. It also
 // returns the context for the client's requests, and a cleanup function.
 func (s *concurrencyServer) client(ctx context.Context) (*clientv3.Client, context.Context, func()) {
-	conn := &advisedConn{LocalConn: s.inner.As(ctx)}
+	conn := &advisedConn{localConn: s.inner.As(ctx)}
 	ctx = context.WithValue(ctx, connKey{}, conn)
 	wait, cancel := context.WithCancelCause(ctx)
 	stopping := context.AfterFunc(s.stopping, func() { cancel(rpctypes.ErrGRPCStopped) })

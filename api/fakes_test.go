@@ -408,7 +408,7 @@ func (noSnapshots) Begin(context.Context) (*backup.Begun, error) {
 }
 
 // withShardAdmin adds the features that make up the ShardAdmin service. Only the methods that
-// package shards and status provide may be called.
+// packages admin and health provide may be called.
 func withShardAdmin(c *Config, status health.ServiceSources, operations admin.ShardOperations) {
 	r := c.Router.(*fakeRouter)
 	c.Features = []feature.Feature{

@@ -72,7 +72,7 @@ type Server struct {
 	routeQueries atomic.Int64
 	started      atomic.Bool
 	// inner holds the services that the Lock and Election servers call in process.
-	inner      *LocalServices
+	inner      *localServices
 	health     *health.Server
 	httpServer *http.Server
 	metrics    *http.Server
@@ -156,7 +156,7 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// openHTTP creates the HTTP servers. For the host cluster, NewLocalServices calls it. For a tenant,
+// openHTTP creates the HTTP servers. For the host cluster, newLocalServices calls it. For a tenant,
 // Server.Take calls it on demand.
 func (s *Server) openHTTP() (err error) {
 	if err := s.registerMetrics(); err != nil {
@@ -216,7 +216,7 @@ func (s *Server) newHTTPServer(pages http.Handler) *http.Server {
 	}
 }
 
-// abandon closes the ports after NewLocalServices has failed.
+// abandon closes the ports after newLocalServices has failed.
 func (s *Server) abandon() error {
 	s.cancel()
 	var errs []error
@@ -280,7 +280,7 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 
 func (s *Server) register() {
 	h := headers{member: s.cfg.Member, cluster: s.cfg.Cluster, returned: new(atomic.Int64)}
-	s.inner = NewLocalServices(codec.Codec{}, s.unaryInterceptors(), s.streamInterceptors())
+	s.inner = newLocalServices(codec.Codec{}, s.unaryInterceptors(), s.streamInterceptors())
 	outer := grpc.ServiceRegistrar(s.grpc)
 	if s.memory != nil {
 		outer = chargedRegistrar{s.grpc, s.memory}

@@ -4,21 +4,30 @@
 //
 // # Layout
 //
-// A small feature is one package. A larger one has those of the following subpackages that it
-// needs. Other packages import them under the feature's name, for example as backupnode.
+// Each feature has one folder. Its root package runs on the members, declares the gRPC methods and
+// HTTP routes with their policies, and says where the feature's other parts are.
 //
-//	service  declares the gRPC methods and HTTP routes, with their policies
-//	node     runs on the members
-//	client   multi-step procedures that use only the client API, so the simulator can run them
-//	cli      the commands of kvctl, which parse flags and print
+//	admin        shard operations, settings, rate limits, and the web console's files
+//	adopt        converting the members of an etcd cluster in place
+//	archive      the continuous backup; here the root has the format, and archiver runs on members
+//	diagnostics  how a cluster is used
+//	health       status, events, corruption checks, and whether a member is safe to stop
+//	history      reading earlier versions of keys, and undoing changes
+//	migrate      live migrations, standby clusters and the proxy
+//	tenant       isolated clusters on the members of a host cluster
+//
+// A subpackage named client has multi-step procedures that use only the client API, so the
+// simulator can run them. The commands, which parse flags and print, are below cmd/kvctl. A
+// feature's replicated state is in placement/clusterstate.
 //
 // # Adding a feature
 //
 //  1. Define the service in proto/kvdpb, with a name that ends in Admin, and run make generate.
 //  2. Create a package below this one, with a constructor like the one below.
-//  3. Add scrub.New(c.Router) to the list in server/serving_features.go. If tenants must
-//     not have the feature, add it to the list in server/serving_role.go instead.
+//  3. Add scrub.New(c.Router) to the list in server/features.go. If tenants must not have the
+//     feature, add it to the list in server/role.go instead.
 //  4. Start a member and call /v3/scrubadmin/start. The JSON gateway translates the method.
+//  5. Add its commands to a package below cmd/kvctl, and list them in cmd/kvctl/root.go.
 //
 // The constructor takes what the feature needs:
 //
@@ -47,6 +56,5 @@
 // c.Mesh.Registrar() as a dependency and register a service.
 // api/features_test.go has a complete example.
 //
-// A feature cannot import packages api and server, because both import features. Its node package
-// names what it needs from the member in a Config, which the server fills in.
+// A feature cannot import packages api and server, because both import features. It names what it needs from the member in a Config, which the server fills in.
 package feature

@@ -19,17 +19,20 @@ import (
 	"github.com/kvd-io/kvd/shard/crossshard"
 )
 
-// Backups saves snapshots and writes the continuous backup.
-type Backups struct {
+// This file connects packages backup and feature/archive/archiver with one cluster. It holds only
+// the wiring, and hides replicas that have diverged.
+
+// clusterBackups saves snapshots and writes the continuous backup.
+type clusterBackups struct {
 	*archiver.Backups
 	Saver      *backup.Saver
 	c          *cluster.Cluster
 	quorumLost atomic.Bool
 }
 
-// OpenBackups creates the backup components. It must be called before the cluster starts.
-func OpenBackups(c *cluster.Cluster) (*Backups, error) {
-	b := &Backups{c: c}
+// openBackups creates the backup components. It must be called before the cluster starts.
+func openBackups(c *cluster.Cluster) (*clusterBackups, error) {
+	b := &clusterBackups{c: c}
 	from := source{Node: c.Placement, Member: c, c: c}
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
@@ -59,10 +62,12 @@ func OpenBackups(c *cluster.Cluster) (*Backups, error) {
 
 // alone reports whether quorum is lost, so that a snapshot has to be made from this member's local
 // replicas only.
-func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0 }
+func (b *clusterBackups) alone() bool {
+	return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0
+}
 
 // Feature returns the API and the background work of the continuous backup.
-func (b *Backups) Feature() feature.Feature {
+func (b *clusterBackups) Feature() feature.Feature {
 	f := archiver.NewService(b.Admin())
 	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
 	if b.Heartbeats != nil {

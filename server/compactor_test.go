@@ -27,8 +27,8 @@ func newStore() *store { return &store{began: time.Now(), owner: true} }
 
 func (s *store) revision() int64 { return 1 + int64(time.Since(s.began)/time.Second) }
 
-func (s *store) config(period time.Duration, revisions int64) CompactorConfig {
-	return CompactorConfig{
+func (s *store) config(period time.Duration, revisions int64) compactorConfig {
+	return compactorConfig{
 		Period: period, Revisions: revisions,
 		Current: func(context.Context) (int64, error) { return s.revision(), nil },
 		Owner: func() bool {
@@ -71,7 +71,7 @@ func (s *store) set(f func()) {
 func TestPeriodicCompactionRunsOncePerRetentionPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
-		c := NewCompactor(s.config(10*time.Minute, 0))
+		c := newCompactor(s.config(10*time.Minute, 0))
 		c.Start()
 		defer c.Close()
 		time.Sleep(10*time.Minute - time.Second)
@@ -87,7 +87,7 @@ func TestPeriodicCompactionRunsOncePerRetentionPeriod(t *testing.T) {
 func TestPeriodicCompactionRunsHourlyIfRetentionIsLonger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
-		c := NewCompactor(s.config(3*time.Hour, 0))
+		c := newCompactor(s.config(3*time.Hour, 0))
 		c.Start()
 		defer c.Close()
 		time.Sleep(5*time.Hour + time.Minute)
@@ -101,7 +101,7 @@ func TestPeriodicCompactionSurvivesOwnerChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.owner = false
-		c := NewCompactor(s.config(10*time.Minute, 0))
+		c := newCompactor(s.config(10*time.Minute, 0))
 		c.Start()
 		defer c.Close()
 		time.Sleep(25*time.Minute + time.Second)
@@ -118,7 +118,7 @@ func TestPeriodicCompactionRetriesAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.fails = errors.New("no sequencer")
-		c := NewCompactor(s.config(10*time.Minute, 0))
+		c := newCompactor(s.config(10*time.Minute, 0))
 		c.Start()
 		defer c.Close()
 		time.Sleep(12*time.Minute + time.Second)
@@ -133,7 +133,7 @@ func TestPeriodicCompactionRetriesAfterFailure(t *testing.T) {
 func TestRevisionModeCompactionKeepsConfiguredRevisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
-		c := NewCompactor(s.config(0, 500))
+		c := newCompactor(s.config(0, 500))
 		c.Start()
 		defer c.Close()
 		time.Sleep(11 * time.Minute)
@@ -147,7 +147,7 @@ func TestRevisionModeCompactionKeepsConfiguredRevisions(t *testing.T) {
 }
 
 func TestDisabledCompactorStartsAndCloses(t *testing.T) {
-	c := NewCompactor(CompactorConfig{})
+	c := newCompactor(compactorConfig{})
 	c.Start()
 	c.Close()
 }

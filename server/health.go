@@ -22,8 +22,8 @@ import (
 	"github.com/kvd-io/kvd/server/storage"
 )
 
-// HealthSources are the other components that the status reports on.
-type HealthSources struct {
+// healthSources are the other components that the status reports on.
+type healthSources struct {
 	Storage *storage.Storage
 	Usage   *usage.Recorder
 	Backup  func() *kvdpb.ArchiverReport
@@ -35,18 +35,18 @@ type HealthSources struct {
 	HostAlarms func() []*kvdpb.Alarm
 }
 
-// Health is the health feature of one cluster on this member.
-type Health struct {
+// clusterHealth is the health feature of one cluster on this member.
+type clusterHealth struct {
 	*health.Health
 	c        *cluster.Cluster
-	sources  HealthSources
+	sources  healthSources
 	syncs    recentSyncs
 	failures replication.Failures
 }
 
-// OpenHealth creates the health checks. It must be called before the cluster starts.
-func OpenHealth(c *cluster.Cluster, s HealthSources) *Health {
-	h := &Health{c: c, sources: s}
+// openHealth creates the health checks. It must be called before the cluster starts.
+func openHealth(c *cluster.Cluster, s healthSources) *clusterHealth {
+	h := &clusterHealth{c: c, sources: s}
 	h.Health = health.NewHealth(health.Cluster{
 		Member: c.Identity.Member, Number: c.Groups.Cluster, Config: c.Config, Log: c.Log,
 		Placement: c.Placement, Router: c.Router, Hub: c.Hub, Manager: c.Manager, Raft: c.Host.Raft, Alive: c.Alive,
@@ -72,7 +72,7 @@ func OpenHealth(c *cluster.Cluster, s HealthSources) *Health {
 }
 
 // work returns the member's counters. A tenant does not see those of its host's disk.
-func (h *Health) work() *kvdpb.Work {
+func (h *clusterHealth) work() *kvdpb.Work {
 	w := h.sources.Usage.Work()
 	if h.c.Tenant == nil {
 		syncs := h.c.Host.Raft.LogLatency()
@@ -83,7 +83,7 @@ func (h *Health) work() *kvdpb.Work {
 
 // Progress returns the store statistics for etcd's Status and metrics. While this member lacks
 // data, they do not include the progress of other members.
-func (h *Health) Progress() api.Storage {
+func (h *clusterHealth) Progress() api.Storage {
 	st := h.sources.Storage.Report()
 	if lag, ok := errors.AsType[*replication.Lag](h.Safety.CaughtUp()); ok {
 		st.Revision, st.Lag = max(lag.Revision, 1), "kvd: the member is catching up: "+lag.Reason
@@ -95,7 +95,7 @@ func (h *Health) Progress() api.Storage {
 }
 
 // requestFitness returns the reports of all members that respond.
-func (h *Health) requestFitness(ctx context.Context) map[uint64]*kvdpb.FitnessResponse {
+func (h *clusterHealth) requestFitness(ctx context.Context) map[uint64]*kvdpb.FitnessResponse {
 	v, timeout := h.c.Placement.View(), timeutil.ScaleTimeout(fitness.RequestTimeout, h.c.Config.ElectionTimeout)
 	received, _ := h.c.Reports.All(ctx, slices.Concat(v.Members, v.Departing), &kvdpb.SectionsRequest{Fitness: true}, timeout)
 	reports := map[uint64]*kvdpb.FitnessResponse{}
@@ -109,7 +109,7 @@ func (h *Health) requestFitness(ctx context.Context) map[uint64]*kvdpb.FitnessRe
 const hungAfter = 3 * time.Second
 
 // hung implements safety.Config.Hung. A full disk also blocks writes, but is a different problem.
-func (h *Health) hung() time.Duration {
+func (h *clusterHealth) hung() time.Duration {
 	long := h.c.Host.Raft.DiskStall()
 	if long < timeutil.ScaleTimeout(hungAfter, h.c.Config.ElectionTimeout) || h.c.Host.Disks.Waiting() {
 		return 0
@@ -118,7 +118,7 @@ func (h *Health) hung() time.Duration {
 }
 
 // tryDisk implements safety.Config.TryDisk. It leaves a full disk alone, which is reported anyway.
-func (h *Health) tryDisk() {
+func (h *clusterHealth) tryDisk() {
 	if disks := h.c.Host.Disks; !disks.Waiting() && disks.Health.Shortage().PausedDir == "" {
 		h.c.Host.Raft.ProbeLog()
 	}
@@ -127,7 +127,7 @@ func (h *Health) tryDisk() {
 // slowSyncs implements safety.Config.SlowSyncs. An election needs a sync of the candidate and then
 // one of a voter, so a slow disk endangers it from half an election timeout on. The host cluster's
 // result also covers the tenants.
-func (h *Health) slowSyncs() bool {
+func (h *clusterHealth) slowSyncs() bool {
 	if h.c.Tenant != nil {
 		return false
 	}
@@ -161,7 +161,7 @@ func (r *recentSyncs) mostlyExceed(s timeutil.HistogramSnapshot, limit time.Dura
 const spaceTimeout = 2 * time.Second
 
 // measureSpace implements placement.Config.Space for the host cluster.
-func (h *Health) measureSpace(ctx context.Context) *replication.Space {
+func (h *clusterHealth) measureSpace(ctx context.Context) *replication.Space {
 	v := h.c.Placement.View()
 	s := replication.NewSpace()
 	timeout := timeutil.ScaleTimeout(spaceTimeout, h.c.Config.ElectionTimeout)

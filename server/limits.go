@@ -14,11 +14,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// This file enforces rate limits across all members. It passes the configured limits to
+// package admission/limit on each member, and divides each limit among the members according to
+// their demand.
+//
+// While its clients use a limit, a member asks the sequencer's member for its share four times per
+// second. Otherwise it sends nothing. A member keeps its share until it receives a new one, no
+// matter which members are down.
+
 // queryTimeout limits a request for this member's shares of the rate limits.
 const queryTimeout = time.Second
 
-// LimitsConfig configures Limits. All fields are required.
-type LimitsConfig struct {
+// rateLimitsConfig configures rateLimits. All fields are required.
+type rateLimitsConfig struct {
 	// Member is this member's id.
 	Member uint64
 	View   func() *clusterstate.View
@@ -29,10 +37,10 @@ type LimitsConfig struct {
 	Conn func(member uint64) grpc.ClientConnInterface
 }
 
-// Limits enforces the cluster's rate limits on one member.
-type Limits struct {
+// rateLimits enforces the cluster's rate limits on one member.
+type rateLimits struct {
 	kvdpb.UnimplementedLimitsServer
-	cfg     LimitsConfig
+	cfg     rateLimitsConfig
 	limiter *limit.Limiter
 
 	mu struct {
@@ -48,15 +56,17 @@ type Limits struct {
 	imposed atomic.Pointer[kvdpb.Limit]
 }
 
-// NewLimits returns a Limits. The caller must pass each new cluster state to Changed, call Run, and
-// register the Limits gRPC service.
-func NewLimits(cfg LimitsConfig) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
+// newRateLimits returns a rateLimits. The caller must pass each new cluster state to Changed, call Run, and
+// register the rateLimits gRPC service.
+func newRateLimits(cfg rateLimitsConfig) *rateLimits {
+	return &rateLimits{cfg: cfg, limiter: limit.New()}
+}
 
 // Limiter returns the limiter for this member's client requests.
-func (l *Limits) Limiter() *limit.Limiter { return l.limiter }
+func (l *rateLimits) Limiter() *limit.Limiter { return l.limiter }
 
 // Changed applies the rate limits in v. Call it whenever the cluster state changes.
-func (l *Limits) Changed(v *clusterstate.View) {
+func (l *rateLimits) Changed(v *clusterstate.View) {
 	l.telling.Lock()
 	defer l.telling.Unlock()
 	if l.told == nil || !clusterstate.SameLimits(l.told, v) {
@@ -67,7 +77,7 @@ func (l *Limits) Changed(v *clusterstate.View) {
 // Impose sets a rate limit from outside the cluster, as the host cluster does for a tenant. The
 // cluster cannot change it, and it overrides a cluster limit of the same name. nil removes the
 // imposed limit.
-func (l *Limits) Impose(one *kvdpb.Limit) {
+func (l *rateLimits) Impose(one *kvdpb.Limit) {
 	l.telling.Lock()
 	defer l.telling.Unlock()
 	l.imposed.Store(one)
@@ -75,9 +85,9 @@ func (l *Limits) Impose(one *kvdpb.Limit) {
 }
 
 // Imposed returns the limit that was last passed to Impose.
-func (l *Limits) Imposed() *kvdpb.Limit { return l.imposed.Load() }
+func (l *rateLimits) Imposed() *kvdpb.Limit { return l.imposed.Load() }
 
-func (l *Limits) applyLocked(v *clusterstate.View) {
+func (l *rateLimits) applyLocked(v *clusterstate.View) {
 	l.told = v
 	all := v.Limits()
 	if imposed := l.imposed.Load(); imposed != nil {
@@ -87,7 +97,7 @@ func (l *Limits) applyLocked(v *clusterstate.View) {
 }
 
 // Run adjusts this member's shares to its clients' demand, until ctx is canceled.
-func (l *Limits) Run(ctx context.Context) {
+func (l *rateLimits) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -109,7 +119,7 @@ func (l *Limits) Run(ctx context.Context) {
 // demand, and the response assigns this member its portion of each cluster-wide rate limit. round
 // returns true if no further request is needed until a client's request counts against a rate limit
 // again.
-func (l *Limits) round(ctx context.Context) (rests bool) {
+func (l *rateLimits) round(ctx context.Context) (rests bool) {
 	needs, rests := l.limiter.Measure(time.Now())
 	if ctx.Err() != nil {
 		return true
@@ -137,7 +147,7 @@ func (l *Limits) round(ctx context.Context) (rests bool) {
 }
 
 // Share implements kvdpb.LimitsServer.
-func (l *Limits) Share(_ context.Context, req *kvdpb.LimitShareRequest) (*kvdpb.LimitShareResponse, error) {
+func (l *rateLimits) Share(_ context.Context, req *kvdpb.LimitShareRequest) (*kvdpb.LimitShareResponse, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now, view, resp := time.Now(), l.cfg.View(), &kvdpb.LimitShareResponse{}
@@ -152,4 +162,19 @@ func (l *Limits) Share(_ context.Context, req *kvdpb.LimitShareRequest) (*kvdpb.
 		}
 	}
 	return resp, nil
+}
+
+// openLimits builds the component that divides the rate limits among the members.
+func (c *service) openLimits() {
+	c.limits = newRateLimits(rateLimitsConfig{
+		Member: c.Identity.Member, View: c.Placement.View, Sequencer: c.Placement.SequencerMember,
+		Conn: func(to uint64) grpc.ClientConnInterface { return c.Calls.To(to) },
+	})
+	c.Calls.RegisterService(&kvdpb.Limits_ServiceDesc, c.limits)
+	c.OnClose(c.Placement.Subscribe(c.limits.Changed))
+}
+
+// listLimits lists the cluster's rate limits, and for a tenant the limit that its hosts impose.
+func (c *service) listLimits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
+	return c.insight.Limits(ctx, req, c.limits.Imposed())
 }

@@ -28,7 +28,7 @@ import (
 type Member struct {
 	host    *host.Host
 	cluster *cluster.Cluster
-	server  *Service
+	server  *service
 	tenants *tenant.Tenants
 	// pods is nil unless a Kubernetes StatefulSet runs this member.
 	pods     *joining.PodKeeper
@@ -97,11 +97,11 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 	}
 	m.tenants, hosted.Recovery = hosted.Tenants, m.recovery.Feature()
 	m.recovery.Attach(m.cluster)
-	if m.server, err = OpenService(m.cluster, hosted); err != nil {
+	if m.server, err = openService(m.cluster, hosted); err != nil {
 		return err
 	}
-	watcher := NewMonitor(m.cluster)
-	tenantMembers := &TenantFactory{
+	watcher := newHostMonitor(m.cluster)
+	tenantMembers := &tenantFactory{
 		HostCluster: m.cluster, Tunnels: groups.NewTunnels(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
 		Memory: memlimit.NewPools(0),
 	}
@@ -205,7 +205,7 @@ func (m *Member) abandon(failure error) {
 	}
 	if _, restarts := errors.AsType[*recovery.Restart](failure); restarts && m.server != nil {
 		m.host.Log.Info(failure.Error())
-		m.server.API.Stop(ClientGrace(m.host.Config.ElectionTimeout)) // let kvctl get its response
+		m.server.API.Stop(clientGrace(m.host.Config.ElectionTimeout)) // let kvctl get its response
 	}
 	if m.cluster != nil {
 		m.cluster.RecordShutdown(failure)

@@ -17,6 +17,12 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
+// The monitor watches the host's disk and network links on behalf of all its clusters, so that
+// a tenant needs no timer of its own. If the member has a slow disk or a bad link, the monitor
+// makes it hand over its shards and the sequencer. If the member cannot reach a shard's owner, the
+// monitor takes the member out of service by failing its health checks. While all members are
+// connected and this host has disk space, the monitor sends no messages.
+
 const (
 	// sampleInterval is how often the disk and the links to the sequencers are sampled.
 	sampleInterval = 500 * time.Millisecond
@@ -37,8 +43,8 @@ const (
 	cutAfter = 5 * time.Second
 )
 
-// Monitor watches the running clusters of one host.
-type Monitor struct {
+// hostMonitor watches the running clusters of one host.
+type hostMonitor struct {
 	hostCluster *cluster.Cluster
 	// clusters is a set of *Service.
 	clusters sync.Map
@@ -50,17 +56,19 @@ type Monitor struct {
 	wg       sync.WaitGroup
 }
 
-// NewMonitor returns a monitor without clusters.
-func NewMonitor(hostCluster *cluster.Cluster) *Monitor { return &Monitor{hostCluster: hostCluster} }
+// newHostMonitor returns a monitor without clusters.
+func newHostMonitor(hostCluster *cluster.Cluster) *hostMonitor {
+	return &hostMonitor{hostCluster: hostCluster}
+}
 
 // Add starts monitoring a running cluster. Monitoring ends when the cluster is closed.
-func (m *Monitor) Add(c *Service) {
+func (m *hostMonitor) Add(c *service) {
 	m.clusters.Store(c, nil)
 	c.OnClose(func() { m.clusters.Delete(c) })
 }
 
 // Run runs the monitor until ctx ends.
-func (m *Monitor) Run(ctx context.Context) {
+func (m *hostMonitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
 	m.wg.Go(func() { m.probeSlowDisk(ctx) })
 	m.wg.Go(func() { m.watchSpace(ctx) })
@@ -70,9 +78,9 @@ func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Wait()
 }
 
-func (m *Monitor) all(yield func(*Service) bool) {
+func (m *hostMonitor) all(yield func(*service) bool) {
 	for c := range m.clusters.Range {
-		if !yield(c.(*Service)) {
+		if !yield(c.(*service)) {
 			return
 		}
 	}
@@ -81,7 +89,7 @@ func (m *Monitor) all(yield func(*Service) bool) {
 // sample checks this member's disk, and its connection to each cluster's sequencer. If the member
 // is not healthy enough to own shards in a cluster, sample triggers the handover of its shards to
 // other members. If the disk is slow, it also hands over the sequencer.
-func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
+func (m *hostMonitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 	h := m.hostCluster.Host
 	h.Disks.Health.Observe(h.Raft.LogLatency(), now)
 	slow, _ := h.Disks.Health.State()
@@ -113,7 +121,7 @@ func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 
 // probeSlowDisk writes to a slow disk that has become idle, because only a write can show that the
 // disk has recovered.
-func (m *Monitor) probeSlowDisk(ctx context.Context) {
+func (m *hostMonitor) probeSlowDisk(ctx context.Context) {
 	h := m.hostCluster.Host
 	for timeutil.Sleep(ctx, probeInterval) {
 		if slow, recent := h.Disks.Health.State(); slow && !recent {
@@ -123,7 +131,7 @@ func (m *Monitor) probeSlowDisk(ctx context.Context) {
 }
 
 // linksAreDirect reports whether this host reaches all others without a relay.
-func (m *Monitor) linksAreDirect() bool {
+func (m *hostMonitor) linksAreDirect() bool {
 	c := m.hostCluster
 	for _, member := range c.Placement.View().Everybody() {
 		if !c.Alive(member) || c.Host.Mesh.Via(member) != 0 {
@@ -136,7 +144,7 @@ func (m *Monitor) linksAreDirect() bool {
 // watchCuts detects partial network partitions, in which a host is running but this member cannot
 // reach it, even through a relay. If such a host owns one of a cluster's shards, this member fails
 // its health checks for that cluster and closes that cluster's watch streams.
-func (m *Monitor) watchCuts(ctx context.Context) {
+func (m *hostMonitor) watchCuts(ctx context.Context) {
 	var unreachable timeutil.DebounceSet[uint64]
 	for timeutil.Sleep(ctx, cutCheckInterval) {
 		cut := lasting(&unreachable, m.reachedByOthersOnly(ctx), time.Now(), m.scaled(cutAfter))
@@ -154,7 +162,7 @@ func lasting(set *timeutil.DebounceSet[uint64], hosts []uint64, now time.Time, m
 
 // reachedByOthersOnly returns the hosts that are connected to another host but not to this one. It
 // gets that information from the other hosts' status reports.
-func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
+func (m *hostMonitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 	c := m.hostCluster
 	var witnesses, unreachable []uint64
 	for _, member := range c.Placement.Members() {

@@ -45,7 +45,7 @@ func (r outdatedReplica) group() uint64 { return r.cluster.Groups.ID(r.shard.Sha
 
 // recoverReplicas returns outdated replicas to service once they have caught up, and replaces those
 // that cannot catch up.
-func (m *Monitor) recoverReplicas(ctx context.Context) {
+func (m *hostMonitor) recoverReplicas(ctx context.Context) {
 	h := m.hostCluster.Host
 	var targets map[uint64]uint64
 	var unseeded timeutil.DebounceSet[uint64]
@@ -70,7 +70,7 @@ func (m *Monitor) recoverReplicas(ctx context.Context) {
 
 // compareWithOwners returns the replicas that are still outdated, and their owners' applied indexes
 // by group. A replica has caught up once it has reached that index of the previous round (targets).
-func (m *Monitor) compareWithOwners(ctx context.Context, targets map[uint64]uint64) (all []outdatedReplica, next map[uint64]uint64) {
+func (m *hostMonitor) compareWithOwners(ctx context.Context, targets map[uint64]uint64) (all []outdatedReplica, next map[uint64]uint64) {
 	h, waits := m.hostCluster.Host, map[uint64]bool{}
 	if len(h.Disks.Health.Shortage().Replicas) == 0 {
 		return nil, nil
@@ -101,7 +101,7 @@ func (m *Monitor) compareWithOwners(ctx context.Context, targets map[uint64]uint
 	return all, next
 }
 
-func (m *Monitor) outdatedShards(ctx context.Context, c *cluster.Cluster) []router.ShardInfo {
+func (m *hostMonitor) outdatedShards(ctx context.Context, c *cluster.Cluster) []router.ShardInfo {
 	ctx, cancel := context.WithTimeout(ctx, m.scaled(recoveryTimeout))
 	defer cancel()
 	infos, _, _ := c.Router.ShardsAmong(ctx, func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor { // fails only if there are no shards
@@ -137,7 +137,7 @@ func nextRebuild(all []outdatedReplica, free int64) (best *outdatedReplica) {
 
 // releaseSplits removes this member from shards that were split off while it was paused. It has no
 // store for them, and neither half can move until the split has finished on every member.
-func (m *Monitor) releaseSplits(ctx context.Context, all []outdatedReplica, unseeded *timeutil.DebounceSet[uint64]) {
+func (m *hostMonitor) releaseSplits(ctx context.Context, all []outdatedReplica, unseeded *timeutil.DebounceSet[uint64]) {
 	var groups []uint64
 	for _, r := range all {
 		if d := r.shard; !r.state.Paused || d.Parent == 0 || slices.Contains(d.Seeded, r.mine.Member) || d.Changing() != nil {
@@ -156,7 +156,7 @@ func (m *Monitor) releaseSplits(ctx context.Context, all []outdatedReplica, unse
 }
 
 // request proposes a replica change. The next round repeats it if it fails.
-func (m *Monitor) request(ctx context.Context, r outdatedReplica, what string, cmd *kvdpb.PlacementCommand) {
+func (m *hostMonitor) request(ctx context.Context, r outdatedReplica, what string, cmd *kvdpb.PlacementCommand) {
 	ctx, cancel := context.WithTimeout(ctx, m.scaled(recoveryTimeout))
 	defer cancel()
 	level := zap.WarnLevel
@@ -170,7 +170,7 @@ func (m *Monitor) request(ctx context.Context, r outdatedReplica, what string, c
 // findDroppedReplicas tells the shard managers which replicas have moved away while writes wait for
 // disk space. The Raft log may then be blocked, so the local cluster state no longer changes, and
 // only the deletion of those replicas would unblock the log.
-func (m *Monitor) findDroppedReplicas(ctx context.Context) {
+func (m *hostMonitor) findDroppedReplicas(ctx context.Context) {
 	for timeutil.Sleep(ctx, recoveryInterval) {
 		for c := range m.all {
 			if !m.hostCluster.Host.Disks.Waiting() {
@@ -183,7 +183,7 @@ func (m *Monitor) findDroppedReplicas(ctx context.Context) {
 
 // shardsOfAnyPeer returns the live shards as another member knows them, or nil if that member does
 // not respond. It asks a random member, because some may be blocked too.
-func (m *Monitor) shardsOfAnyPeer(ctx context.Context, c *cluster.Cluster) []*kvdpb.Descriptor {
+func (m *hostMonitor) shardsOfAnyPeer(ctx context.Context, c *cluster.Cluster) []*kvdpb.Descriptor {
 	peers := slices.DeleteFunc(c.Placement.View().Everybody(), func(id uint64) bool { return id == c.Identity.Member || !c.Alive(id) })
 	if len(peers) == 0 {
 		return nil

@@ -19,6 +19,31 @@ import (
 	"github.com/kvd-io/kvd/server/cluster"
 )
 
+// A host below its disk reserve decides for each Raft group, from the other hosts' reports:
+//
+//  1. If the other voters form a quorum with space, the local replica hands its shard over and
+//     pauses. Its log stops growing, so the reserve stays free and no disk write blocks. Placement
+//     groups never pause, so the member keeps routing requests and dropping replicas.
+//  2. Otherwise the host is needed, and package space raises the NOSPACE alarm. A host that is
+//     close to its reserve does not count as having space. Disks that fill together therefore stop
+//     the writes while all replicas are current.
+//  3. A paused replica resumes when space returns, or when the other voters cannot commit without
+//     it. If two hosts pause at once, each sees the other's report and resumes.
+//  4. If a shard lacks a quorum for a while and the missed data does not fit, the replica gives up
+//     its store and only votes, like a corrupt one. Clients can then read and delete again. The
+//     snapshot that it skips was committed by a quorum without it, and its log keeps all later
+//     entries. A voter that returns can therefore catch up from that log alone.
+//
+// Rule 4 applies only to copies. If the leader still has the missed log entries, the replica must
+// store them before the shard can commit again. If they fill the disk, they block the log that all
+// groups on the host share, and reads fail until space or the other voter returns.
+//
+// Another program can use up the reserve too, and block the log. The host then asks other members
+// which of its replicas have moved away, and deletes those.
+//
+// To Raft, a pause is only message loss. A wrong decision can therefore delay or reject requests,
+// but every acknowledged write is in the logs of a quorum.
+
 const (
 	// reportLifetime is how long a connected host's last report counts if no newer one arrives. A
 	// member that starts also gives the other hosts this long to connect.
@@ -30,7 +55,7 @@ const (
 // spaceWatch decides how the host copes with a full disk; see the package documentation. One
 // goroutine uses it.
 type spaceWatch struct {
-	*Monitor
+	*hostMonitor
 	started time.Time
 	// fullDir is a directory whose disk has fallen below its reserve and has not recovered.
 	fullDir string
@@ -42,8 +67,8 @@ type spaceWatch struct {
 	alone timeutil.DebounceSet[uint64]
 }
 
-func (m *Monitor) watchSpace(ctx context.Context) {
-	w := &spaceWatch{Monitor: m, started: time.Now()}
+func (m *hostMonitor) watchSpace(ctx context.Context) {
+	w := &spaceWatch{hostMonitor: m, started: time.Now()}
 	var once sync.Once
 	for range timeutil.Every(ctx, sampleInterval) {
 		w.check(ctx)
@@ -56,7 +81,7 @@ func (m *Monitor) watchSpace(ctx context.Context) {
 	}
 }
 
-func (m *Monitor) scaled(d time.Duration) time.Duration {
+func (m *hostMonitor) scaled(d time.Duration) time.Duration {
 	return timeutil.ScaleTimeout(d, m.hostCluster.Config.ElectionTimeout)
 }
 

@@ -101,7 +101,7 @@ func (m *Member) hasShards() (has bool) {
 // has not noticed its removal then reconnects and learns of it.
 func (m *Member) disconnectRemoved(ctx context.Context) {
 	// A removed member needs the connections to finish its clients' last requests.
-	disconnectDelay := 2 * ClientGrace(m.host.Config.ElectionTimeout)
+	disconnectDelay := 2 * clientGrace(m.host.Config.ElectionTimeout)
 	var pending sync.WaitGroup
 	defer pending.Wait()
 	var leaving []*kvdpb.Member

@@ -24,29 +24,33 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
+// A tenant member consists of a cluster's data path and its client API. It is built by the same
+// code as the host cluster, but with different cluster.Options. Package feature/tenant decides when
+// it starts and stops.
+
 // watchRingBytes limits the recent events that a tenant member keeps in memory for watches.
 const watchRingBytes = 2 << 20
 
-// TenantFactory opens the tenant members (seats) of one host.
-type TenantFactory struct {
+// tenantFactory opens the tenant members (seats) of one host.
+type tenantFactory struct {
 	HostCluster *cluster.Cluster
 	Tunnels     *groups.Tunnels
-	Monitor     *Monitor
+	Monitor     *hostMonitor
 	// Memory provides the memory budgets of the host's tenants.
 	Memory *memlimit.Pools
 }
 
-// tenantMember implements tenantnode.Seat.
+// tenantMember implements tenant.Member.
 type tenantMember struct {
-	*Service
+	*service
 	background background
 	caughtUp   chan struct{}
 	// startAPI and stopAPI act only on their first call.
 	startAPI, stopAPI func()
 }
 
-// Open implements tenantnode.Runtime.Open.
-func (f *TenantFactory) Open(place tenant.Place) (tenant.Member, error) {
+// Open implements tenant.Runtime.Open.
+func (f *tenantFactory) Open(place tenant.Place) (tenant.Member, error) {
 	s, err := f.open(place)
 	if err != nil {
 		return nil, markPermanent(err)
@@ -54,7 +58,7 @@ func (f *TenantFactory) Open(place tenant.Place) (tenant.Member, error) {
 	return s, nil
 }
 
-func (f *TenantFactory) open(place tenant.Place) (*tenantMember, error) {
+func (f *tenantFactory) open(place tenant.Place) (*tenantMember, error) {
 	h, t := f.HostCluster.Host, place.Record()
 	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
 	id, err := identify(place, raft)
@@ -85,7 +89,7 @@ func (f *TenantFactory) open(place tenant.Place) (*tenantMember, error) {
 		memory.Close()
 		return nil, err
 	}
-	server, err := OpenService(c, Hosted{})
+	server, err := openService(c, hostComponents{})
 	if err != nil {
 		c.Close()
 		memory.Close()
@@ -96,9 +100,9 @@ func (f *TenantFactory) open(place tenant.Place) (*tenantMember, error) {
 	server.Start()
 	f.Monitor.Add(server)
 	return &tenantMember{
-		Service: server, caughtUp: make(chan struct{}),
+		service: server, caughtUp: make(chan struct{}),
 		startAPI: sync.OnceFunc(func() { c.LogError("serve clients", server.API.Start()) }),
-		stopAPI:  sync.OnceFunc(func() { server.API.Stop(ClientGrace(c.Config.ElectionTimeout)) }),
+		stopAPI:  sync.OnceFunc(func() { server.API.Stop(clientGrace(c.Config.ElectionTimeout)) }),
 	}, nil
 }
 
@@ -126,7 +130,7 @@ func identify(place tenant.Place, raft groups.Set) (id *joining.Identity, err er
 	return id, err
 }
 
-// markPermanent wraps err with tenantnode.Permanent if it means that the tenant member can never
+// markPermanent wraps err with tenant.Permanent if it means that the tenant member can never
 // run again: its state is corrupt, or it was removed.
 func markPermanent(err error) error {
 	if corrupt, ok := errors.AsType[*cluster.CorruptStateError](err); ok {
@@ -150,7 +154,7 @@ func (m hostLevel) Raise(level version.Level) error {
 	return nil
 }
 
-// Join implements tenantnode.Seat.
+// Join implements tenant.Member.
 func (s *tenantMember) Join(ctx context.Context) error {
 	if err := s.Cluster.Join(ctx); err != nil {
 		return err
@@ -167,10 +171,10 @@ func (s *tenantMember) Join(ctx context.Context) error {
 	return s.Follow(ctx)
 }
 
-// CaughtUp implements tenantnode.Seat.
+// CaughtUp implements tenant.Member.
 func (s *tenantMember) CaughtUp() <-chan struct{} { return s.caughtUp }
 
-// Follow implements tenantnode.Seat.
+// Follow implements tenant.Member.
 func (s *tenantMember) Follow(ctx context.Context) error {
 	s.ApplyLimits()
 	me, urls := s.Placement().View().Member(s.Identity.Member), s.ClientURLs()
@@ -182,13 +186,13 @@ func (s *tenantMember) Follow(ctx context.Context) error {
 	return s.Placement().Publish(ctx, me.Name, urls, me.Zone)
 }
 
-// Take implements tenantnode.Seat.
+// Take implements tenant.Member.
 func (s *tenantMember) Take(conn net.Conn, grpc bool) {
 	s.startAPI()
 	s.API.Take(conn, grpc)
 }
 
-// Tick implements tenantnode.Seat.
+// Tick implements tenant.Member.
 func (s *tenantMember) Tick() {
 	if s.Placement().View().Departs(s.Identity.Member) {
 		go s.stopAPI() // move clients to other tenant members while this one can still respond
@@ -196,23 +200,23 @@ func (s *tenantMember) Tick() {
 	s.background.update(s.Applied(), s.TenantTick(), s.TenantLoops)
 }
 
-// Groups implements tenantnode.Seat.
+// Groups implements tenant.Member.
 func (s *tenantMember) Groups(ctx context.Context) []safety.Group { return s.Safety.Look(ctx).Groups }
 
-// Placement implements tenantnode.Seat.
+// Placement implements tenant.Member.
 func (s *tenantMember) Placement() *placement.Node { return s.Cluster.Placement }
 
-// Votes implements tenantnode.Seat.
+// Votes implements tenant.Member.
 func (s *tenantMember) Votes(replica uint64) bool {
 	voters, _ := s.Cluster.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	_, votes := voters[replica]
 	return votes
 }
 
-// HandOver implements tenantnode.Seat.
-func (s *tenantMember) HandOver() { s.Service.HandOver(func() {}) }
+// HandOver implements tenant.Member.
+func (s *tenantMember) HandOver() { s.service.HandOver(func() {}) }
 
-// Close implements tenantnode.Seat.
+// Close implements tenant.Member.
 func (s *tenantMember) Close() {
 	s.stopAPI() // a removed tenant member skips HandOver and may still have clients
 	s.Cluster.Close()

@@ -20,22 +20,22 @@ import (
 )
 
 // newTenants creates the tenant manager of this host, and the TLS configuration of the client port.
-func newTenants(c *cluster.Cluster) (Hosted, error) {
+func newTenants(c *cluster.Cluster) (hostComponents, error) {
 	h := c.Host
 	clientTLS, err := h.Config.ClientServerTLS()
 	if err != nil {
-		return Hosted{}, fmt.Errorf("TLS of the client port: %w", err)
+		return hostComponents{}, fmt.Errorf("TLS of the client port: %w", err)
 	}
 	ports, err := tenant.OpenPortLedger(h.Config.DataDir, &h.Config.Tenants)
 	if err != nil {
-		return Hosted{}, err
+		return hostComponents{}, err
 	}
 	former, err := tenant.RecordDomain(h.Config.DataDir, h.Config.Tenants.Domain)
 	if err != nil { // a full disk must not keep the member from starting
 		h.Log.Warn("this member may not recognize the tenants' names if --tenant-domain changes", zap.Error(err))
 	}
 	clientTLS = tenant.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
-	return Hosted{TLS: clientTLS, Tenants: tenant.New(tenant.Config{
+	return hostComponents{TLS: clientTLS, Tenants: tenant.New(tenant.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
 		Alive: c.Alive, Overloaded: h.Raft.Overloaded, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
 		Events: c.EventLog, Healthy: c.Fitness.Healthy,

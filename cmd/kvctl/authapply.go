@@ -48,11 +48,11 @@ prefix on purpose, add "literal: true" to the user.`,
 			defer client.Close()
 			for _, user := range users {
 				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
-				hadPassword, _, _ := HasPassword(ctx, client, user.Name) // fails for a new user
-				err := ApplyGrants(ctx, client, cli.SelectedCluster(cmd), user, passwordOf[user.Name])
+				hadPassword, _, _ := hasPassword(ctx, client, user.Name) // fails for a new user
+				err := applyGrants(ctx, client, cli.SelectedCluster(cmd), user, passwordOf[user.Name])
 				var others []string
 				if err == nil {
-					others, err = OtherRoles(ctx, client, user.Name)
+					others, err = otherRoles(ctx, client, user.Name)
 				}
 				cancel()
 				if err != nil {
@@ -80,12 +80,12 @@ prefix on purpose, add "literal: true" to the user.`,
 
 // readUsers reads a YAML file that lists users, and also reads each user's password file. The paths
 // of the password files are relative to the YAML file.
-func readUsers(path string) (users []GrantedUser, passwordOf map[string]string, err error) {
+func readUsers(path string) (users []grantedUser, passwordOf map[string]string, err error) {
 	if path == "" {
 		return nil, nil, errors.New("no file was specified: use -f FILE")
 	}
 	var file struct {
-		Users []GrantedUser `yaml:"users"`
+		Users []grantedUser `yaml:"users"`
 	}
 	text, err := cli.ReadYAML(path, &file)
 	if err != nil {

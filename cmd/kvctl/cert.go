@@ -257,7 +257,7 @@ func newCertRemoveMemberCommand() *cobra.Command {
 }
 
 func newCertAddUserCommand(global *command.GlobalFlags) *cobra.Command {
-	var user GrantedUser
+	var user grantedUser
 	var jsonClient bool
 	cmd := &cobra.Command{
 		Use:   "add-user <directory> <name>",
@@ -319,7 +319,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 // grantAsRoot creates the user and grants it access to its key prefixes. It connects to the cluster
 // that the certificate directory d describes, with the root user's certificate. It ignores the
 // connection flags and the kvctl context.
-func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user GrantedUser) error {
+func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grantedUser) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)
 	client, err := cli.ConnectQuietly(cmd, root)
@@ -335,13 +335,13 @@ func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Director
 			return err
 		}
 	}
-	return AddGrants(ctx, client, textutil.HostCluster, user, password)
+	return addGrants(ctx, client, textutil.HostCluster, user, password)
 }
 
 // initialPassword returns the password with which a JSON client's user is created. It returns an
 // empty string for an existing user, which keeps its password.
 func initialPassword(ctx context.Context, client *clientv3.Client, d *pki.Directory, name string) (string, error) {
-	has, known, err := HasPassword(ctx, client, name)
+	has, known, err := hasPassword(ctx, client, name)
 	switch {
 	case errors.Is(err, rpctypes.ErrUserNotFound):
 		return d.Password(name)

@@ -3,22 +3,16 @@
 // "cluster", and for snapshot files.
 //
 // This package assembles the command tree, adapts etcdctl's commands, and has the commands that
-// belong to no feature, such as "cert". The other commands are in the cli package of each folder
-// in feature, and what they share is in cmd/kvctl/cli.
+// belong to no feature, such as "cert". The other commands are in admincmd, backupcmd, healthcmd, historycmd, migratecmd and tenantcmd. What they share is in package cli.
 //
 // # etcdctl's commands
 //
 // When they fail, etcdctl's commands exit the process and give little explanation. kvctl therefore
 // does as much as it can before running them: it reads the environment, diagnoses unreachable
-// endpoints (reach), resolves member names to IDs, and validates and rewrites the input of txn. It
+// endpoints, resolves member names to IDs, and validates and rewrites the input of txn. It
 // reimplements a command, with the same output, only where etcdctl's package cannot be adapted:
 // `snapshot save`, `endpoint health`, and `member list` with versions.
 //
 // kvctl must never change what an etcdctl command prints on success in machine-readable formats,
 // except by adding to it. It must never accept input that it would misinterpret.
-//
-// # MERGED cmd internal grants
-//
-// Package grants gives a user access to key prefixes, through a role with the user's name. It uses
-// only etcd's API. Each function can be repeated, so a second run completes an interrupted one.
 package main

@@ -19,8 +19,11 @@ import (
 	"github.com/kvd-io/kvd/internal/textutil"
 )
 
-// GrantedUser is a user and the key prefixes that it may use.
-type GrantedUser struct {
+// The functions in this file give a user access to key prefixes, through a role with the user's name. They use
+// only etcd's API. Each function can be repeated, so a second run completes an interrupted one.
+
+// grantedUser is a user and the key prefixes that it may use.
+type grantedUser struct {
 	Name      string   `yaml:"name"`
 	Read      []string `yaml:"read"`
 	ReadWrite []string `yaml:"readwrite"`
@@ -42,7 +45,7 @@ var prefixMistakes = []textutil.Mistake{
 
 // Check returns an error if the user has no name, is root (which cannot be limited to prefixes), or
 // has a prefix that is empty or looks like a typing error.
-func (u *GrantedUser) Check() error {
+func (u *grantedUser) Check() error {
 	switch {
 	case u.Name == "":
 		return errors.New("a user has no name")
@@ -63,7 +66,7 @@ func (u *GrantedUser) Check() error {
 }
 
 // permissions maps each prefix to the access that the user gets.
-func (u *GrantedUser) permissions() map[string]clientv3.PermissionType {
+func (u *grantedUser) permissions() map[string]clientv3.PermissionType {
 	all := map[string]clientv3.PermissionType{}
 	for _, prefix := range u.Read {
 		all[prefix] = clientv3.PermissionType(clientv3.PermRead)
@@ -74,10 +77,10 @@ func (u *GrantedUser) permissions() map[string]clientv3.PermissionType {
 	return all
 }
 
-// AddGrants creates the user and its role if they are missing, and grants the prefixes. With an
+// addGrants creates the user and its role if they are missing, and grants the prefixes. With an
 // empty password, a new user can log in only with a certificate. Errors suggest commands for
 // cluster.
-func AddGrants(ctx context.Context, auth clientv3.Auth, cluster textutil.Cluster, u GrantedUser, password string) error {
+func addGrants(ctx context.Context, auth clientv3.Auth, cluster textutil.Cluster, u grantedUser, password string) error {
 	var roles []string
 	user, err := auth.UserGet(ctx, u.Name)
 	if err == nil {
@@ -133,11 +136,11 @@ func addRole(ctx context.Context, auth clientv3.Auth, cluster textutil.Cluster, 
 	return err
 }
 
-// ApplyGrants is like AddGrants, but also revokes the permissions of the user's role that u does
-// not list, and updates the password. An empty password removes the user's password. ApplyGrants
+// applyGrants is like addGrants, but also revokes the permissions of the user's role that u does
+// not list, and updates the password. An empty password removes the user's password. applyGrants
 // skips whatever is already up to date, so that repeating it does not invalidate clients' tokens.
-func ApplyGrants(ctx context.Context, auth *clientv3.Client, cluster textutil.Cluster, u GrantedUser, password string) error {
-	if err := AddGrants(ctx, auth, cluster, u, password); err != nil {
+func applyGrants(ctx context.Context, auth *clientv3.Client, cluster textutil.Cluster, u grantedUser, password string) error {
+	if err := addGrants(ctx, auth, cluster, u, password); err != nil {
 		return err
 	}
 	role, err := auth.RoleGet(ctx, u.Name)
@@ -159,9 +162,9 @@ func ApplyGrants(ctx context.Context, auth *clientv3.Client, cluster textutil.Cl
 	return setPassword(ctx, auth, cluster, u.Name, password)
 }
 
-// OtherRoles returns the user's roles other than the one named after the user, which ApplyGrants
+// otherRoles returns the user's roles other than the one named after the user, which applyGrants
 // manages. Those roles may grant access to further keys.
-func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string, error) {
+func otherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string, error) {
 	user, err := auth.UserGet(ctx, name)
 	if err != nil {
 		return nil, err
@@ -169,8 +172,8 @@ func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string,
 	return slices.DeleteFunc(user.Roles, func(role string) bool { return role == name }), nil
 }
 
-// HasPassword reports whether a user has a password. known is false if the server does not say.
-func HasPassword(ctx context.Context, client *clientv3.Client, name string) (has, known bool, err error) {
+// hasPassword reports whether a user has a password. known is false if the server does not say.
+func hasPassword(ctx context.Context, client *clientv3.Client, name string) (has, known bool, err error) {
 	var header metadata.MD
 	_, err = clientv3.RetryAuthClient(client).UserGet(ctx, &pb.AuthUserGetRequest{Name: name}, grpc.Header(&header))
 	values := header.Get(reqctx.HasPasswordHeader)
@@ -180,7 +183,7 @@ func HasPassword(ctx context.Context, client *clientv3.Client, name string) (has
 // removePassword invalidates a user's password and tokens. The user keeps its roles, so clients
 // with its certificate are not interrupted.
 func removePassword(ctx context.Context, client *clientv3.Client, name string) error {
-	has, known, err := HasPassword(ctx, client, name)
+	has, known, err := hasPassword(ctx, client, name)
 	if err != nil || known && !has {
 		return err
 	}
@@ -205,7 +208,7 @@ func setPassword(ctx context.Context, auth *clientv3.Client, cluster textutil.Cl
 	ignored := errors.Is(err, rpctypes.ErrAuthFailed)
 	if errors.Is(err, rpctypes.ErrAuthNotEnabled) {
 		var has, known bool
-		has, known, err = HasPassword(ctx, auth, name)
+		has, known, err = hasPassword(ctx, auth, name)
 		ignored = known && !has
 	}
 	if ignored {

@@ -12,11 +12,11 @@ func TestPrefixesThatLookLikeTypingErrorsNeedLiteral(t *testing.T) {
 		"/a/ ": "space", "\u00a0/a/": "space", "/a/\n": "space", "/a/*": "wildcard", "/${APP}/": "variables",
 		"<no value>": "variables", "/app/<team>/": "variables", "/app/...": "wildcard", "/app/…": "wildcard",
 	} {
-		user := GrantedUser{Name: "app", Read: []string{"/fine/"}, ReadWrite: []string{prefix}}
+		user := grantedUser{Name: "app", Read: []string{"/fine/"}, ReadWrite: []string{prefix}}
 		require.ErrorContains(t, user.Check(), cause, prefix)
 		user.Literal = true
 		require.NoError(t, user.Check(), prefix)
 	}
-	user := GrantedUser{Name: "app", Read: []string{"/", "app", "/my app/", "cn=a,dc=b", "/grüße/", "/o'neil/", "user:", "/$sys/"}}
+	user := grantedUser{Name: "app", Read: []string{"/", "app", "/my app/", "cn=a,dc=b", "/grüße/", "/o'neil/", "user:", "/$sys/"}}
 	require.NoError(t, user.Check())
 }

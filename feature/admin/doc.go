@@ -1,5 +1,18 @@
-// Package admin carries out operators' changes to a cluster's layout and settings: shard
-// splits, merges, moves, transfers and rebuilds, and setting changes.
+// Package admin serves and carries out operators' changes to a cluster's layout and settings: shard
+// splits, merges, moves, transfers and rebuilds, member removals, settings and rate limits.
+//
+// # Services
+//
+//   - [NewShardService] lists and changes shards, changes settings and removes members. It validates
+//     requests and formats responses, and [Operations] does the work.
+//   - [NewMemberService] has the membership changes that etcd's API lacks. Its methods require the
+//     root role, and are recorded in the audit log. The placement group decides whether a change is
+//     safe. A tenant must never serve it, because the tenant's hosts choose its members.
+//   - [NewLimitService] lists, sets and removes rate limits. Package admission enforces them.
+//   - [NewConsoleService] serves the static files of the web console. The console makes all of its
+//     requests through the JSON gateway.
+//
+// # Operations
 //
 // A request is recorded in the placement group, and the shard's owner carries it out from there. A
 // merge goes to the leader's scheduler, which first moves its replicas. The calls in this package
@@ -11,31 +24,12 @@
 //
 // This package must never make balancing decisions itself, or change raft groups directly.
 //
-// # MERGED internal feature shards
+// # Related packages
 //
-// Package shards is the feature that lists, splits, merges and moves shards, changes cluster
-// settings, and removes members. It validates requests and formats responses; package operations
-// does the work.
+// The commands are in cmd/kvctl/admincmd. The state is in placement/clusterstate (operation.go,
+// settings.go and limits.go).
 //
-// # MERGED internal feature members
-//
-// Package members serves MemberAdmin, which has the membership changes that etcd's API lacks. Its
-// methods require the root role, and are recorded in the audit log. The placement group decides
-// whether a change is safe. A tenant must never serve this feature, because its hosts choose its
-// members.
-//
-// # MERGED internal feature ratelimits
-//
-// Package ratelimits is the feature that lists, sets and removes the rate limits of a cluster.
-// Package admission enforces them.
-//
-// # MERGED internal feature webconsole
-//
-// Package webconsole is the feature that serves the static files of the web console. The console
-// makes all of its requests through the JSON gateway.
-//
-// # MERGED internal feature recovery client
-//
-// Package client drives a recovery through the client API of one member, and retries while the
-// members restart. It keeps no state, so it may be interrupted at any time.
+// [Recover] is the client side of `kvctl recover`, which restores quorum after members were
+// permanently lost. The members' side is package server/recovery, because it restarts the member
+// and rewrites its data.
 package admin

@@ -12,6 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// This file drives a recovery through the client API of one member, and retries while the
+// members restart. It keeps no state, so it may be interrupted at any time.
+
 // retryPause is the pause before a call is repeated.
 const retryPause = 250 * time.Millisecond
 

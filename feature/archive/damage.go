@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// This file recognizes the corrupt files of a continuous backup from a listing of file names
+// and sizes, without reading the files. The member that writes the backup and the tools that read
+// it all use this code, so they agree on what can be restored.
+
 const (
 	// DamageDir is the subdirectory of a backup timeline that holds the markers of corrupt files
 	// (see Marker).

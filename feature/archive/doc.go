@@ -3,15 +3,14 @@
 //
 // # Layout
 //
-// At the target, each timeline of a cluster has a directory named ID-NUMBER. The code calls a
-// timeline a line. ID is a random backup id, or the cluster ID for backups that began below cluster
+// At the target, each timeline of a cluster has a directory named ID-NUMBER. ID is a random backup id, or the cluster ID for backups that began below cluster
 // compatibility level 5. A new timeline starts when the cluster's history has diverged from the
 // backup, because the cluster was restarted from an older disk image or with --force-new-cluster.
 //
 //	ID-NUMBER/log/FROM-TO-TIME-RUN.kvdlog   the changes of revisions FROM to TO
 //	ID-NUMBER/base/REVISION-TIME-RUN.db     a base: a snapshot of the store; .db.age if encrypted
 //	ID-NUMBER/damaged/TIME-SIZE-NAME        an empty marker of a file that is known to be corrupt
-//	ID-NUMBER/mark-...                      empty markers; see package backupadmin/timelines
+//	ID-NUMBER/mark-...                      empty markers; see marker.go
 //	kvd-tenants/NAME-CLUSTER/ID-NUMBER/...  the same for each tenant, with the host cluster's ID
 //
 // The file names are enough to decide what can be restored (windows.go) and to continue a backup,
@@ -57,6 +56,12 @@
 // pick the wrong timeline or report success without having checked the base. Instead, it sees the
 // right periods, fails to open the file, and uses an earlier base or reports the error.
 //
+// # Other mechanisms
+//
+//   - Corrupt files are recognized from a listing alone (damage.go).
+//   - Idle tenants share one file for their heartbeats (heartbeat.go).
+//   - File names show how the timelines are related (timeline_tree.go).
+//
 // # Guarantees
 //
 //   - [Restore] writes the keys, leases, users and roles of the requested point, with the history
@@ -70,43 +75,14 @@
 // A wrong clock never empties a backup: [Catalog.Obsolete] keeps a minimum number of bases. Nothing
 // is written outside the target.
 //
-// # MERGED internal feature backup damage
+// # Related packages
 //
-// Package damage recognizes the corrupt files of a continuous backup from a listing of file names
-// and sizes, without reading the files. The member that writes the backup and the tools that read
-// it all use this package, so they agree on what can be restored.
+//	archiver  writes the backup on the members, and serves its API
+//	client    starts, stops and verifies the backup, and rebuilds a cluster from it
+//	restore   restores a backup into a running cluster
+//	store     the storage: a directory or a bucket; storetest supports its tests
 //
-// # MERGED internal feature backup heartbeats
-//
-// Package heartbeats stores the heartbeats of a member's idle tenants in one shared file.
-//
-// A heartbeat is an empty log file that proves that a cluster did not change until a certain time.
-// A bucket bills each request, so one file per tenant and minute would make idle tenants expensive.
-// The shared file is in the host cluster's backup:
-//
-//	kvd-tenants/.idle/ID-DAY-RUN.json
-//
-// ID is the backup ID, DAY the date of the last update, and RUN a random number that identifies the
-// member's process. The content is a JSON object that maps the path of each heartbeat, relative to
-// the host cluster's target, to its content. That content is an ordinary log file, encrypted like
-// the others.
-//
-// # Invariants
-//
-//   - A shared file holds no change. If it is lost, corrupt or unknown to a reader, a tenant's
-//     backup only appears to end at its last own file.
-//   - A heartbeat stays in the file until its writer replaces it or the retention period ends.
-//   - Shared heartbeats extend the restorable periods, but never decide whether timelines ran at
-//     the same time. A timeline records the end of its parent from the tenant's own files.
-//
-// # MERGED internal feature backup timelines
-//
-// Package timelines works out how the timelines of one continuous backup are related: which
-// incarnation of the cluster wrote each, which timeline it branched from, and which timelines ran
-// at the same time. It uses only file names, so members can do this for an encrypted backup too.
-//
-// A cluster that was forced after a disaster cannot be told from a copy that was forced for
-// staging, so both continue the backup in a new timeline, a branch. Readers ask which timeline is
-// meant until an operator records a preference. If the original of a copy keeps writing, that is a
-// conflict: members then also report a problem, and prune only their own timeline.
+// The commands are in cmd/kvctl/backupcmd, and the writer's progress is in
+// placement/clusterstate/backup.go. Snapshots are in the top-level package backup, and targets and
+// encryption keys are in config/backuptarget.
 package archive

@@ -244,15 +244,15 @@ func TestMergingLogFilesKeepsRevisionsRestorable(t *testing.T) {
 	}
 }
 
-func day(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
+func december(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
 
 // dailyCatalog returns a catalog with one base snapshot per day, and one log file with each day's
 // changes.
 func dailyCatalog(days int) *Catalog {
 	c := &Catalog{}
 	for n := 1; n <= days; n++ {
-		c.Bases = append(c.Bases, Base{Revision: int64(100 * n), Time: day(n)})
-		c.Logs = append(c.Logs, Log{From: int64(100*n + 1), To: int64(100*n + 100), Time: day(n + 1)})
+		c.Bases = append(c.Bases, Base{Revision: int64(100 * n), Time: december(n)})
+		c.Logs = append(c.Logs, Log{From: int64(100*n + 1), To: int64(100*n + 100), Time: december(n + 1)})
 	}
 	return c
 }
@@ -260,25 +260,25 @@ func dailyCatalog(days int) *Catalog {
 // Pruning keeps the files that the retention period needs, even if the clock is wrong.
 func TestPruningKeepsFilesNeededForRetentionPeriod(t *testing.T) {
 	c := dailyCatalog(10)
-	require.Empty(t, c.Obsolete(day(1), 3))
-	names := c.Obsolete(day(4).Add(time.Hour), 3)
+	require.Empty(t, c.Obsolete(december(1), 3))
+	names := c.Obsolete(december(4).Add(time.Hour), 3)
 	require.ElementsMatch(t, []string{c.Bases[0].Name(), c.Bases[1].Name(), c.Bases[2].Name(), c.Logs[0].Name(), c.Logs[1].Name()}, names,
 		"from the base of the fourth on everything stays, and the file that leads to it")
-	require.Len(t, c.Obsolete(day(4).AddDate(10, 0, 0), 3), 6+5, "three newer bases stay")
-	require.Empty(t, c.Obsolete(day(4).AddDate(10, 0, 0), 10))
+	require.Len(t, c.Obsolete(december(4).AddDate(10, 0, 0), 3), 6+5, "three newer bases stay")
+	require.Empty(t, c.Obsolete(december(4).AddDate(10, 0, 0), 10))
 }
 
 // Pruning keeps the older files that a restore needs in order to avoid a corrupt file. It does not
 // keep a base snapshot whose following log file is corrupt.
 func TestPruningKeepsOlderBackupFilesIfNewerOnesAreCorrupt(t *testing.T) {
 	c := dailyCatalog(6)
-	since := day(3).Add(time.Hour)
+	since := december(3).Add(time.Hour)
 	is := func(bad string) func(string) bool { return func(name string) bool { return name == bad } }
 	require.Equal(t, []string{c.Bases[0].Name()}, c.ObsoleteAvoiding(is(c.Bases[2].Name()), since, 1))
 	require.Contains(t, c.ObsoleteAvoiding(is(c.Logs[2].Name()), since, 1), c.Bases[2].Name())
 	require.Contains(t, c.ObsoleteAvoiding(is(c.Bases[0].Name()), since, 1), c.Bases[0].Name(), "corrupt files expire too")
 
-	old := &Catalog{Bases: []Base{{Revision: 1, Time: day(3)}}}
+	old := &Catalog{Bases: []Base{{Revision: 1, Time: december(3)}}}
 	require.True(t, old.Superseded(c, since, 2))
 	require.False(t, old.Superseded(c, since.AddDate(10, 0, 0), 3), "only three days have really passed")
 }

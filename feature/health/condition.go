@@ -192,7 +192,7 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 	}
 	for i, disk := range disks {
 		r.Disks = append(r.Disks, &kvdpb.DiskRoom{
-			Path: c.cfg.Dirs[i], Total: disk.Total, Free: disk.Free, Reserve: disk.Reserve, FileSystem: FileSystemID(c.cfg.Dirs[i]),
+			Path: c.cfg.Dirs[i], Total: disk.Total, Free: disk.Free, Reserve: disk.Reserve, FileSystem: fileSystemID(c.cfg.Dirs[i]),
 		})
 	}
 	for id, since := range c.cfg.Placement.Absences() {

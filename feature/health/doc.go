@@ -9,20 +9,15 @@
 //
 // The package must never change any state, and a status must never wait for the sequencer.
 //
-// # MERGED internal feature health
+// [NewService] serves the status, the versions of the members, and whether members are safe to stop.
+// Status and safe-to-stop work without quorum.
 //
-// Package health groups the code that evaluates and reports the health of a cluster. Package
-// feature describes the subpackages.
+// # Related packages
 //
-// It reports the verdicts of feature/health/safety, which also guards shutdowns and member
-// removals.
+//	events     the event log of a cluster
+//	fitness    whether a member's disk and links are fit for work
+//	integrity  the corruption checks
+//	safety     whether a member is safe to stop; it also guards shutdowns and member removals
 //
-// # MERGED internal feature health service
-//
-// Package service declares the API that reports the health of the cluster, the versions of its
-// members, and whether members are safe to stop. Status and safe-to-stop work without quorum.
-//
-// # MERGED internal disk fsid
-//
-// Package fsid identifies file systems, so that members can find out whether they share one.
+// The commands are in cmd/kvctl/healthcmd. server/health.go connects this package to a cluster.
 package health

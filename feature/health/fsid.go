@@ -2,9 +2,9 @@ package health
 
 import "hash/fnv"
 
-// FileSystemID returns an ID of the file system that holds dir, or 0 if it is unknown. The ID
+// fileSystemID returns an ID of the file system that holds dir, or 0 if it is unknown. The ID
 // differs between machines, and is valid until the machine restarts.
-func FileSystemID(dir string) uint64 {
+func fileSystemID(dir string) uint64 {
 	name := describeFileSystem(dir)
 	if name == "" {
 		return 0

@@ -11,9 +11,9 @@ import (
 
 func TestIDIsEqualOnlyWithinOneFileSystem(t *testing.T) {
 	dir := t.TempDir()
-	require.Equal(t, FileSystemID(dir), FileSystemID(t.TempDir()))
-	require.NotEqual(t, FileSystemID(dir), FileSystemID("/proc"))
-	require.Zero(t, FileSystemID(dir+"/missing"))
+	require.Equal(t, fileSystemID(dir), fileSystemID(t.TempDir()))
+	require.NotEqual(t, fileSystemID(dir), fileSystemID("/proc"))
+	require.Zero(t, fileSystemID(dir+"/missing"))
 }
 
 func TestMountsOfSubvolumesHaveTheDeviceOfTheirFileSystem(t *testing.T) {

@@ -74,7 +74,7 @@ func (h *Health) copyingShards() (all []uint64) {
 	return all
 }
 
-// Copying implements tenantnode.Seat.
+// Copying implements tenant.Member.
 func (h *Health) Copying() bool { return len(h.copyingShards()) > 0 }
 
 // stalledOperations returns a problem for each operation that has made no progress for several

@@ -1,7 +1,13 @@
-// Package history restores keys to their state at an earlier revision. It computes a plan, and then
-// writes it.
+// Package history reads keys as they were at an earlier revision or time, and restores them to that
+// state.
 //
-// # How it works
+// [NewService] serves the reads. It applies the same permissions and rate limits as a range request.
+// Compacted revisions also need the root role.
+//
+// [NewUndo] restores a key or a range of keys, from history or from a backup. It computes a plan,
+// and then writes it. The caller needs read and write permission for all of these keys.
+//
+// # How an undo works
 //
 // An undo has two revisions, To and Until. It compares the states at both. Each key that differs
 // gets its value from To, provided that the key has not changed since Until. An undo is therefore
@@ -29,14 +35,11 @@
 //
 // # Invariants
 //
-// Every write is guarded by a compare. At most one part is in memory. No code reads the clock.
+// Every write is guarded by a compare. At most one part is in memory. Planning and writing never read the clock.
 //
-// # MERGED internal feature history service
+// # Related packages
 //
-// Package service declares the API that reads keys as they were at an earlier revision or time. It
-// applies the same permissions and rate limits as a range request. Compacted revisions also need
-// the root role.
-//
-// [NewUndo] restores a key or a range of keys to an earlier state, from history or from a backup.
-// The caller needs read and write permission for all of these keys.
+// The store retains the history: see placement/clusterstate/history.go,
+// placement/clusterstate/times.go and router/past.go. The commands are in cmd/kvctl/historycmd.
+// Package undotest has a store for tests.
 package history

@@ -7,7 +7,7 @@
 //
 // # Responsibilities
 //
-//   - A migration tool reads the source and writes to the standby through [Service]. The tool keeps
+//   - A migration tool reads the source and writes to the standby through [Standby]. The tool keeps
 //     no state: a new run asks the standby for its progress and continues from there.
 //   - The placement group (placement/clusterstate, standby.go) records the source, the tool's
 //     session and the revision reached. The sequencer reports that revision to every read, and
@@ -59,8 +59,15 @@
 //   - Let a standby continue with a different source.
 //   - Buffer more than the current round and the data waiting for the next one.
 //
-// # MERGED internal feature migrate service
+// # Related packages
 //
-// Package service declares the API through which the migration tools copy another cluster's data
-// into a standby cluster, and cut over to it.
+// [NewService] serves the API of a standby. The subpackages are the tools behind `kvctl migrate`
+// (cmd/kvctl/migratecmd) and `kvd proxy`. They use only the client API of both clusters, and the
+// server does not import them.
+//
+//	source  reads a live etcd or kvd cluster
+//	client  replicates the source to a standby, and cuts over
+//	fence   blocks the writes of a cluster
+//	replay  writes revisions through the client API, for rollbacks and copies of a prefix
+//	proxy   keeps clients running during a cutover
 package migrate

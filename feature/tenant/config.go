@@ -149,7 +149,7 @@ func (t *Tenants) Start() error {
 	return nil
 }
 
-// Missed is called by package tunnel when another host sends a message to a tenant member on this
+// Missed is called by groups.Tunnels when another host sends a message to a tenant member on this
 // host that is not running yet. Missed gives that member's start priority over the other tenant
 // members that are waiting to start. It does not block.
 func (t *Tenants) Missed(member uint64) { t.supervisor.missed(member) }

@@ -1,8 +1,8 @@
 // Package tenant runs additional, isolated clusters (tenants) on the members of the host cluster.
 // A tenant is a complete cluster, and its members are called seats. This package manages the
-// relation between tenants and hosts. Package seat assembles the seats themselves.
+// relation between tenants and hosts.
 //
-//	admin.go, settings.go    the TenantAdmin API
+//	admin.go, settings.go    the TenantAdmin API, which service.go declares
 //	clientca.go              validating a tenant's CA, and keeping it invalid in other clusters
 //	certificates.go          warnings about expiring certificates and missing names
 //	hostaccess.go            keeping a host cluster without authentication from exposing tenants
@@ -21,6 +21,8 @@
 // There is no job queue. The desired state of a tenant is its record in the host cluster's
 // placement group, and the responsible member derives the next step from that record. A crash
 // therefore loses nothing, and every step is idempotent.
+//
+// Only the host cluster serves TenantAdmin, so its methods are charged to no tenant.
 //
 // # Invariants
 //
@@ -71,8 +73,13 @@
 //     to other hosts. Replacing hosts during the week in which the tenant can be undeleted would
 //     then either lose the tenant's data or be blocked.
 //
-// # MERGED internal feature tenant service
+// # Related packages
 //
-// Package service declares the API that creates, changes, deletes and connects to tenants. Only
-// the host cluster serves it, so its methods are charged to no tenant.
+//	client      makes the tenants of a cluster match their definitions
+//	groups      a tenant's share of the hosts' Raft instance and connections
+//	tenantspec  the definitions of tenants
+//
+// The placement group stores the tenants (placement/clusterstate/tenants.go), placement/scheduler
+// chooses their hosts, and server/tenant.go assembles a tenant member. The commands are in
+// cmd/kvctl/tenantcmd.
 package tenant

@@ -1,7 +1,7 @@
 // Package cluster assembles the data path of one cluster on a host: the placement node, the shard
 // replicas, the router, the watch hub, leases and authentication. The host cluster and every tenant
 // are built by the same code, and differ only in their [Options]. The client API and the operator
-// features are built on top of a Cluster, by package serving.
+// features are built on top of a Cluster, by package server.
 //
 // [Open] constructs each component from those before it. The components have cyclic dependencies in
 // two places, and both are broken by registration:

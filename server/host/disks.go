@@ -38,7 +38,7 @@ type Disks struct {
 	// detach unregisters the callback that calls stopWaiting when the startup context is canceled.
 	detach    func() bool
 	LastWrite LastWrite
-	// Health tracks the write latency of the Raft log. Package monitor supplies the samples.
+	// Health tracks the write latency of the Raft log. The host monitor supplies the samples.
 	Health fitness.Disk
 }
 

@@ -9,8 +9,6 @@
 // A host fails when another program removes its Raft log or its identity files, because the writes
 // that it acknowledged from then on would not survive a restart.
 //
-// # MERGED server internal lifecycle
-//
-// Package lifecycle shuts down the components of a host or cluster in the reverse order of their
+// [CloseStack] shuts down the components of a host or cluster in the reverse order of their
 // startup, including after a startup that failed halfway.
 package host

@@ -1,13 +1,8 @@
-// Package admincmd implements `kvctl shard`, which lists and changes shards, and `kvctl cluster`,
-// which manages settings and shows versions.
+// Package admincmd implements the commands that change a cluster's layout and configuration:
 //
-// # MERGED internal feature ratelimits cli
-//
-// Package cli implements `kvctl limit`, which changes rate limits and lists them with their current
-// usage.
-//
-// # MERGED internal feature recovery cli
-//
-// Package cli has the command kvctl recover. It prints the plan and obtains the operator's consent.
-// It must never start a recovery without having printed the plan.
+//   - `kvctl shard` lists and changes shards.
+//   - `kvctl cluster` manages settings and shows versions.
+//   - `kvctl limit` changes rate limits, and lists them with their current usage.
+//   - `kvctl recover` restores quorum. It must never start a recovery before it has printed the
+//     plan and obtained the operator's consent.
 package admincmd

@@ -27,7 +27,7 @@ type ReadFlags struct {
 	Timeline   string
 	Identities []string
 	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
-	// be read. See backupclient.Selection.LostState.
+	// be read. See client.Selection.LostState.
 	lostState func(error) error
 	// IntoTenant is set by commands that write to the selected tenant. They may read another
 	// cluster's backup, such as the one from before the tenant was renamed.

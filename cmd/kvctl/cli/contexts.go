@@ -13,6 +13,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// A context is a name for the endpoints of
+// a cluster and the credentials for them. The contexts file holds paths, and never a secret. Edits are
+// atomic, and keep the comments and entries that they do not concern.
+
 // Context is a named set of connection settings for kvctl. Each YAML key supplies the value of the
 // global flag with the same name.
 type Context struct {
@@ -37,12 +41,12 @@ func (e *Endpoints) UnmarshalYAML(node *yaml.Node) error {
 			return err
 		}
 	}
-	*e = SplitEndpoints(strings.Join(items, ","))
+	*e = splitEndpoints(strings.Join(items, ","))
 	return nil
 }
 
-// SplitEndpoints splits a list at commas and spaces.
-func SplitEndpoints(list string) Endpoints { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+// splitEndpoints splits a list at commas and spaces.
+func splitEndpoints(list string) Endpoints { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
 
 // Check returns an error if the context cannot be used.
 func (c *Context) Check() error {
@@ -69,8 +73,8 @@ type ContextsFile struct {
 	text []byte
 }
 
-// DefaultContextsPath returns the location of the user's contexts file.
-func DefaultContextsPath() (string, error) {
+// defaultContextsPath returns the location of the user's contexts file.
+func defaultContextsPath() (string, error) {
 	dir, err := os.UserConfigDir()
 	if err != nil {
 		return "", fmt.Errorf("cannot locate the contexts file: %w; set --contexts-file", err)
@@ -78,9 +82,9 @@ func DefaultContextsPath() (string, error) {
 	return filepath.Join(dir, "kvctl", "contexts.yaml"), nil
 }
 
-// LoadContextsFile reads a contexts file. If the file does not exist, it returns an empty
+// loadContextsFile reads a contexts file. If the file does not exist, it returns an empty
 // ContextsFile and an error that matches fs.ErrNotExist.
-func LoadContextsFile(path string) (f *ContextsFile, err error) {
+func loadContextsFile(path string) (f *ContextsFile, err error) {
 	f = &ContextsFile{path: path}
 	f.text, err = ReadYAML(path, f)
 	return f, err

@@ -22,9 +22,9 @@ type ContextsEditor struct {
 	root *yaml.Node
 }
 
-// EditContextsFile calls change and saves the result, unless change fails. It creates a missing
+// editContextsFile calls change and saves the result, unless change fails. It creates a missing
 // file.
-func EditContextsFile(path string, change func(*ContextsEditor) error) error {
+func editContextsFile(path string, change func(*ContextsEditor) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target // replace the link's target, not the link
 	}
@@ -37,7 +37,7 @@ func EditContextsFile(path string, change func(*ContextsEditor) error) error {
 	}
 	defer dir.Close()
 	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // some network file systems cannot lock a directory
-	f, err := LoadContextsFile(path)
+	f, err := loadContextsFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -53,7 +53,7 @@ func EditContextsFile(path string, change func(*ContextsEditor) error) error {
 	}
 	text, err := EncodeYAML(&document)
 	if err == nil {
-		err = DecodeYAML(text, &ContextsFile{}) // fails if the change removed an anchor that is in use
+		err = decodeYAML(text, &ContextsFile{}) // fails if the change removed an anchor that is in use
 	}
 	if err != nil {
 		return fmt.Errorf("cannot change %s: %w; edit the file by hand", path, err)

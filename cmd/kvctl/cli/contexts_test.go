@@ -38,14 +38,14 @@ func TestContextsFileIsReadAndEditedInAnyTextEncoding(t *testing.T) {
 	} {
 		path := saved(t, text)
 		for range 2 {
-			f, err := LoadContextsFile(path)
+			f, err := loadContextsFile(path)
 			require.NoError(t, err, name)
 			c, err := f.Get(f.Current)
 			require.NoError(t, err, name)
 			require.Equal(t, &Context{
 				Endpoints: Endpoints{"a:1", "b:2"}, CACert: filepath.Join(filepath.Dir(path), "ca.crt"), Cert: "/home/me/client.crt", Key: "/client.key",
 			}, c, name)
-			require.NoError(t, EditContextsFile(path, func(e *ContextsEditor) error { return e.Set("true", Context{Endpoints: Endpoints{"c:3"}}) }))
+			require.NoError(t, editContextsFile(path, func(e *ContextsEditor) error { return e.Set("true", Context{Endpoints: Endpoints{"c:3"}}) }))
 		}
 		edited, err := os.ReadFile(path)
 		require.NoError(t, err)
@@ -64,7 +64,7 @@ func TestInvalidFileIsReportedAndNotOverwritten(t *testing.T) {
 		"current: b\ncontexts:\n  a: {endpoints: a:1}\n": `has no context "b"`,
 	} {
 		path := saved(t, text)
-		require.ErrorContains(t, EditContextsFile(path, func(e *ContextsEditor) error { return e.Use(e.Current) }), want)
+		require.ErrorContains(t, editContextsFile(path, func(e *ContextsEditor) error { return e.Use(e.Current) }), want)
 		after, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.Equal(t, text, string(after))
@@ -78,12 +78,12 @@ func TestConcurrentEditsThroughSymlinkAreAllSaved(t *testing.T) {
 	var editors sync.WaitGroup
 	for _, name := range []string{"a", "b", "c"} {
 		editors.Go(func() {
-			assert.NoError(t, EditContextsFile(link, func(e *ContextsEditor) error { return e.Set(name, Context{Endpoints: Endpoints{name}}) }))
+			assert.NoError(t, editContextsFile(link, func(e *ContextsEditor) error { return e.Set(name, Context{Endpoints: Endpoints{name}}) }))
 		})
 	}
 	editors.Wait()
-	require.NoError(t, EditContextsFile(link, func(e *ContextsEditor) error { return e.Delete("007") }))
-	f, err := LoadContextsFile(target)
+	require.NoError(t, editContextsFile(link, func(e *ContextsEditor) error { return e.Delete("007") }))
+	f, err := loadContextsFile(target)
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c"}, f.Names())
 	require.Empty(t, f.Current)

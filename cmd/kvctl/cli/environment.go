@@ -46,7 +46,7 @@ func variablesOf(flag string) []string {
 // applyEnvironment takes the global flags that are not on the command line from their variables.
 func applyEnvironment(cmd *cobra.Command) error {
 	preferPasswordFile(cmd)
-	PinFlags(cmd)
+	pinFlags(cmd)
 	return flags.SetPflagsFromEnv(nil, EtcdctlPrefix, cmd.InheritedFlags())
 }
 
@@ -89,11 +89,11 @@ func exportTenant(cmd *cobra.Command) error {
 	return nil
 }
 
-// PinFlags makes command-line flags take precedence over their environment variables, because
+// pinFlags makes command-line flags take precedence over their environment variables, because
 // etcdctl exits if both are set. The variables cannot be unset, because the child processes of
-// `kvctl lock` and `kvctl watch` must inherit them. So PinFlags marks each such flag as not given,
+// `kvctl lock` and `kvctl watch` must inherit them. So pinFlags marks each such flag as not given,
 // and makes it ignore the variable's value.
-func PinFlags(cmd *cobra.Command) {
+func pinFlags(cmd *cobra.Command) {
 	cmd.InheritedFlags().VisitAll(func(flag *pflag.Flag) {
 		variable := flags.FlagToEnv(EtcdctlPrefix, flag.Name)
 		value, there := os.LookupEnv(variable)
@@ -114,7 +114,7 @@ type pinnedValue struct{ pflag.Value }
 func (pinnedValue) Set(string) error { return nil }
 
 // Unpinned returns a flag's original value, so that the flag can be set again. It removes the
-// pinnedValue wrappers with which PinFlags makes a flag ignore Set.
+// pinnedValue wrappers with which pinFlags makes a flag ignore Set.
 func Unpinned(value pflag.Value) pflag.Value {
 	for {
 		kept, ok := value.(pinnedValue)

@@ -41,7 +41,7 @@ const clientDebug = "ETCD_CLIENT_DEBUG"
 // also silences the line that etcd's client logs for each retry. Only a command that checks its
 // endpoints itself calls it directly. Other commands call PrepareTarget.
 func PrepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
-	PinFlags(cmd) // needed because etcdctl reads the environment variables again
+	pinFlags(cmd) // needed because etcdctl reads the environment variables again
 	serverAdvice.printImmediately(cmd.ErrOrStderr())
 	if CommandName(cmd) == "alarm disarm" {
 		serverAdvice.disarmsAlarms()

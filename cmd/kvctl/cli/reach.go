@@ -15,6 +15,9 @@ import (
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 )
 
+// The reachability check finds out whether endpoints accept connections, and explains why they do not. It must
+// not use gRPC, because etcdctl's commands set gRPC's logger after the check.
+
 // ReachTimeout is how long an endpoint may take to accept a connection.
 func ReachTimeout(global *command.GlobalFlags) time.Duration {
 	return max(global.DialTimeout, global.CommandTimeOut)

@@ -363,7 +363,7 @@ func suggestContextOnTLSFailure(cmd *cobra.Command) {
 	if !given || anyGiven(cmd, ContextFlag) {
 		return
 	}
-	endpoints := SplitEndpoints(list)
+	endpoints := splitEndpoints(list)
 	file, err := LoadContexts(cmd)
 	if err != nil || len(file.Contexts) == 0 {
 		return

@@ -14,6 +14,10 @@ import (
 	"github.com/kvd-io/kvd/internal/textutil"
 )
 
+// This file reads the small, hand-written YAML files of kvctl. It accepts the encodings and
+// line endings that text editors produce. It rejects unknown keys, so that a typo never drops a
+// setting silently.
+
 const maxYAMLBytes = 1 << 20
 
 // ReadYAML decodes a file into v, and returns its text as UTF-8 with LF line endings. It returns
@@ -32,7 +36,7 @@ func ReadYAML(path string, v any) (text []byte, err error) {
 		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxYAMLBytes>>20)
 	}
 	text = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)))
-	if err := DecodeYAML(text, v); err != nil {
+	if err := decodeYAML(text, v); err != nil {
 		return text, fmt.Errorf("%s: %w", path, err)
 	}
 	return text, nil
@@ -46,8 +50,8 @@ var (
 	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
 )
 
-// DecodeYAML decodes text into v. Empty text leaves v unchanged.
-func DecodeYAML(text []byte, v any) error {
+// decodeYAML decodes text into v. Empty text leaves v unchanged.
+func decodeYAML(text []byte, v any) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	err := decoder.Decode(v)

@@ -58,7 +58,7 @@ Exit codes: 0 saved, 1 saved without the cluster status, 2 no endpoint responded
 				return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
 			var err error
-			if b.query, err = NewStatusQuery(cmd, global); err != nil {
+			if b.query, err = newStatusQuery(cmd, global); err != nil {
 				return err
 			}
 			b.tenant = cli.Relayed(global)
@@ -73,7 +73,7 @@ Exit codes: 0 saved, 1 saved without the cluster status, 2 no endpoint responded
 // bundle holds the files of a support bundle in memory, so that an interrupted command leaves
 // nothing behind.
 type bundle struct {
-	query          *StatusQuery
+	query          *statusQuery
 	keyNames       bool
 	profileSeconds int
 	// tenant is true if --tenant is set. The connection to a tenant then carries only gRPC, so the

@@ -181,7 +181,7 @@ const bundleEntries = 100
 func (b *bundle) collectCluster(ctx context.Context, s *bundleSource) {
 	b.addMessage("status.json", s.status, nil)
 	var screen bytes.Buffer
-	err := ShowStatus(&screen, s.status)
+	err := showStatus(&screen, s.status)
 	b.add("status.txt", screen.Bytes(), err)
 
 	admin := kvdpb.NewShardAdminClient(s.client.ActiveConnection())

@@ -25,7 +25,7 @@ var errNotSafe = errors.New("not safe to stop")
 
 // safeToStopQuery queries whether members are safe to stop.
 type safeToStopQuery struct {
-	statusQuery *StatusQuery
+	statusQuery *statusQuery
 	req         *kvdpb.SafeToStopRequest
 }
 
@@ -55,7 +55,7 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 				defer client.Close()
 				return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("safe-to-stop requires at least one member name or ID"))
 			}
-			a, err := NewStatusQuery(cmd, global)
+			a, err := newStatusQuery(cmd, global)
 			if err != nil {
 				return err
 			}

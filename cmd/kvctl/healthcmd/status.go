@@ -34,7 +34,7 @@ Exit codes: 0 healthy, 1 unhealthy, 2 status unknown.`,
 		Args:    cobra.NoArgs,
 		GroupID: cli.GroupID,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runStatus(cmd, global, watch, 0, ShowStatus)
+			return runStatus(cmd, global, watch, 0, showStatus)
 		},
 	}
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh every 2 seconds until interrupted")
@@ -43,7 +43,7 @@ Exit codes: 0 healthy, 1 unhealthy, 2 status unknown.`,
 
 // runStatus prints the status, once or repeatedly.
 func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest int, show func(io.Writer, *kvdpb.StatusResponse) error) error {
-	a, err := NewStatusQuery(cmd, global)
+	a, err := newStatusQuery(cmd, global)
 	if err != nil {
 		return err
 	}

@@ -28,15 +28,15 @@ import (
 // reported that it has no quorum. That member may merely be partitioned from the others.
 const otherMembersTimeout = time.Second
 
-// StatusQuery asks each endpoint separately for the cluster's status. That way, the result does not
+// statusQuery asks each endpoint separately for the cluster's status. That way, the result does not
 // depend on a single member, which may be down, partitioned, frozen or outdated.
-type StatusQuery struct {
+type statusQuery struct {
 	Config  clientv3.Config
 	Timeout time.Duration
 }
 
-// NewStatusQuery creates a StatusQuery for the command's target.
-func NewStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*StatusQuery, error) {
+// newStatusQuery creates a statusQuery for the command's target.
+func newStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*statusQuery, error) {
 	cmd.SilenceUsage = true // later errors are not usage errors
 	config, err := cli.ClientConfig(cmd, global)
 	if err != nil {
@@ -45,7 +45,7 @@ func NewStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*StatusQue
 	if err := cli.AddCredentials(config, global); err != nil {
 		return nil, err
 	}
-	return &StatusQuery{Config: *config, Timeout: global.CommandTimeOut}, nil
+	return &statusQuery{Config: *config, Timeout: global.CommandTimeOut}, nil
 }
 
 type endpointResult[T any] struct {
@@ -55,7 +55,7 @@ type endpointResult[T any] struct {
 
 // status returns the cluster status from the first member that has quorum, or else from the member
 // that reaches the most voters.
-func (a *StatusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
+func (a *statusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
 	apart := make(chan error, 1)
 	go func() { apart <- a.OneCluster(ctx) }()
 	s, err := firstWithMajority(ctx, a, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.StatusResponse, error) {
@@ -71,7 +71,7 @@ func (a *StatusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusRes
 
 // firstWithMajority queries all endpoints and returns the first response from a member that has
 // quorum. Failing that, it returns the response of the member that reaches the most members.
-func firstWithMajority[T any](ctx context.Context, a *StatusQuery, query func(context.Context,
+func firstWithMajority[T any](ctx context.Context, a *statusQuery, query func(context.Context,
 	*grpc.ClientConn) (*T, error), reaches func(*T) (majority bool, members uint32)) (*T, error) {
 	limited, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
@@ -128,7 +128,7 @@ type refusedError struct{ error }
 
 // explain picks the most informative of the endpoints' errors, and turns it into an error for the
 // user.
-func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
+func (a *statusQuery) explain(ctx context.Context, failures []error) error {
 	bad := func(err error) error { return cli.WithExitCode(cobrautl.ExitBadConnection, err) }
 	notKvd := false
 	for _, err := range failures {
@@ -162,7 +162,7 @@ func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
 
 // OneCluster returns an error if the endpoints belong to different clusters. It ignores endpoints
 // that do not respond within a second.
-func (a *StatusQuery) OneCluster(ctx context.Context) error {
+func (a *statusQuery) OneCluster(ctx context.Context) error {
 	if len(a.Config.Endpoints) < 2 {
 		return nil
 	}

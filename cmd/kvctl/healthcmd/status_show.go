@@ -20,8 +20,8 @@ import (
 // scheduler decisions together get half as many lines. With -w json, nothing is omitted.
 const maxShown = 12
 
-// ShowStatus prints a one-screen summary of the cluster status, with problems first.
-func ShowStatus(w io.Writer, s *kvdpb.StatusResponse) error {
+// showStatus prints a one-screen summary of the cluster status, with problems first.
+func showStatus(w io.Writer, s *kvdpb.StatusResponse) error {
 	var out strings.Builder
 	if len(s.Problems) == 0 {
 		out.WriteString("The cluster is well.\n\n")

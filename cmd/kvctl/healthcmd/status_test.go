@@ -154,7 +154,7 @@ READS/S  WRITES/S  CLIENT
 
 func TestStatusShowsZones(t *testing.T) {
 	s := clitest.HealthyStatus()
-	for _, show := range []func(io.Writer, *kvdpb.StatusResponse) error{ShowStatus, showConditionJSON} {
+	for _, show := range []func(io.Writer, *kvdpb.StatusResponse) error{showStatus, showConditionJSON} {
 		var out strings.Builder
 		require.NoError(t, show(&out, s))
 		require.NotContains(t, strings.ToLower(out.String()), "zone", "who has no zones sees nothing of them")
@@ -165,7 +165,7 @@ func TestStatusShowsZones(t *testing.T) {
 		{Name: "west", MemberIds: []uint64{0x78}},
 	}}
 	var out strings.Builder
-	require.NoError(t, ShowStatus(&out, s))
+	require.NoError(t, showStatus(&out, s))
 	require.Contains(t, out.String(), `
 
 ZONE   MEMBERS  ITS LOSS WOULD STOP
@@ -198,6 +198,6 @@ func TestMemberTableShowsAMemberThatIsBeingRemoved(t *testing.T) {
 		{MemberId: 4, Name: "m4", Status: &kvdpb.MemberStatus{MemberId: 4, Name: "m4", Up: true, Seconds: 15, Version: "1.2", Owned: 3, Replicas: 5}},
 	}
 	var out strings.Builder
-	require.NoError(t, ShowStatus(&out, s))
+	require.NoError(t, showStatus(&out, s))
 	require.Regexp(t, `\nm4 +up 15 s, leader, being removed +1.2 +3 +5 `, out.String())
 }

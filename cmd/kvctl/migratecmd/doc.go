@@ -1,7 +1,4 @@
-// Package migratecmd implements `kvctl migrate`. It parses flags and reports progress. The
-// feature's client package performs the migration.
-//
-// # MERGED internal feature adopt cli
-//
-// Package cli has the commands of kvctl adopt, which work on a member's data directory.
+// Package migratecmd implements `kvctl migrate`, and `kvctl adopt`, which works on a member's data
+// directory. It parses flags and reports progress. The packages below feature/migrate and
+// feature/adopt do the work.
 package migratecmd

@@ -373,7 +373,7 @@ type snapshotFlags struct {
 }
 
 // bumpAbove returns the number to add to the snapshot's revision during a restore. The result
-// exceeds the tenant's current revision by at least tenantclient.RestoreBump. current is 0 if it is
+// exceeds the tenant's current revision by at least client.RestoreBump. current is 0 if it is
 // unknown.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)

@@ -1,5 +1,4 @@
-// Package plan converts the stopped members of an etcd cluster into a kvd cluster, in place. This
-// package holds the decisions, without a clock, a disk or a network. Package node carries them out,
+// Package plan decides how the stopped members of an etcd cluster become a kvd cluster, in place. It uses no clock, disk or network. Package adopt carries the decisions out,
 // package files changes the data directory, and package etcddir reads etcd's files.
 //
 // Each member repeatedly asks the others for their [Report] and calls [Decide]:

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/feature"
 	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement"
@@ -285,4 +286,21 @@ func (s peerServer) Report(ctx context.Context, req *kvdpb.ArchiverReportRequest
 		}
 	}
 	return s.Archiver.Report(ctx, req)
+}
+
+var policies = feature.Policies{
+	"Change":   {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll, Describe: describe},
+	"Snapshot": {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll},
+	"Flush":    {Cost: feature.Essential, Waits: true},
+}
+
+func describe(req any, line *feature.AuditLine) {
+	if _, ok := req.(*kvdpb.BackupChangeRequest); ok {
+		line.Target = "backup-target"
+	}
+}
+
+// NewService returns the feature that serves the BackupAdmin gRPC service.
+func NewService(server kvdpb.BackupAdminServer) feature.Feature {
+	return feature.Feature{Methods: feature.Service(&kvdpb.BackupAdmin_ServiceDesc, server, policies)}
 }

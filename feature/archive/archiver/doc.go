@@ -1,5 +1,5 @@
 // Package archiver writes the continuous backup. One member stores the changes of all shards, at
-// most ten seconds after they happen, in the format of package feature/archive.
+// most ten seconds after they happen, in the format of package feature/archive. The package also serves the API through which an operator configures the backup, flushes it, and adds a snapshot to it (admin.go).
 //
 // # Choosing the writer
 //
@@ -63,9 +63,4 @@
 // one is never continued. A base snapshot is stored only after the cluster configuration that was
 // in effect when it was taken. The archiver never blocks the member: it only reads, and waits for
 // the storage in the background.
-//
-// # MERGED internal feature backup service
-//
-// Package service declares the API through which an operator configures the continuous backup,
-// flushes it, and adds a snapshot to it.
 package archiver

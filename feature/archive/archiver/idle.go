@@ -11,7 +11,7 @@ import (
 )
 
 // A bucket bills each request. An idle tenant in its host cluster's backup therefore puts its
-// heartbeats into its member's shared file (package heartbeats). It stores a file of its own,
+// heartbeats into its member's shared file (archive.HeartbeatSharer). It stores a file of its own,
 // checks for copies of the cluster and lists the storage only once per idleEvery.
 
 const (

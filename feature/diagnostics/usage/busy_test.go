@@ -109,7 +109,7 @@ func BenchmarkNote(b *testing.B) {
 func BenchmarkCounters(b *testing.B) {
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
-	recorder := NewHeatMap(time.Now())
+	recorder := newHeatMap(time.Now())
 	go recorder.Run(ctx)
 	s := BusySampler{Seen: func(key []byte, write bool, weight float64, client, user string) {
 		recorder.Add(key, write, weight, Client{Address: client, User: user})

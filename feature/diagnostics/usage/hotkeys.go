@@ -5,6 +5,10 @@ import (
 	"slices"
 )
 
+// This file picks the most frequently accessed (hot) keys in a sample of requests. The heat
+// map of key accesses merges keys into ranges in several steps. It picks the hot keys at every
+// step, so that no hot key disappears into a range.
+
 // HotKeyCount is the number of requests for a key, or for a range of keys.
 type HotKeyCount struct {
 	Reads, Writes float64

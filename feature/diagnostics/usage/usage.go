@@ -22,7 +22,7 @@ const (
 	slowSpan = 5 * time.Minute
 )
 
-// Config configures a HeatMap.
+// Config configures a heatMap.
 type Config struct {
 	Member uint64
 	// HeatFile and SlowFile are the paths of the files that save hot keys and slow requests across
@@ -39,13 +39,13 @@ type Recorder struct {
 	Slow *logging.SlowestList[*kvdpb.SlowRequest]
 
 	cfg       Config
-	heat      *HeatMap
+	heat      *heatMap
 	durations atomic.Pointer[[][2]*timeutil.Histogram]
 }
 
 // New returns a recorder. The caller must call Run.
 func New(cfg Config) *Recorder {
-	r := &Recorder{cfg: cfg, heat: NewHeatMap(time.Now()), Slow: logging.NewSlowestList[*kvdpb.SlowRequest](slowKept, slowSpan)}
+	r := &Recorder{cfg: cfg, heat: newHeatMap(time.Now()), Slow: logging.NewSlowestList[*kvdpb.SlowRequest](slowKept, slowSpan)}
 	if cfg.HeatFile != "" {
 		r.heat.Keep(cfg.HeatFile, func(err error) {
 			cfg.Logger.Warn("cannot persist heat map data; it will be lost when this member stops", zap.Error(err))

@@ -127,7 +127,7 @@ func (d *Disk) OutOfInodes() string {
 	return d.outOfInodes
 }
 
-// Shortage describes how a host copes with a lack of disk space or inodes. Package monitor decides
+// Shortage describes how a host copes with a lack of disk space or inodes. The host monitor decides
 // that. The zero value means that nothing is short.
 type Shortage struct {
 	// Low means that other members must not rely on this host to store further writes.

@@ -86,14 +86,14 @@ func (m *Store) Change(ops ...*pb.RequestOp) int64 {
 	return resp.Header.Revision
 }
 
-// Leases implements historynode.Store.
+// Leases implements history.Store.
 func (m *Store) Leases(context.Context) (map[int64]struct{}, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.Lives), nil
 }
 
-// Read implements historynode.Store.
+// Read implements history.Store.
 func (m *Store) Read(ctx context.Context, start, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		m.mu.Lock()
@@ -107,7 +107,7 @@ func (m *Store) Read(ctx context.Context, start, end []byte, revision int64) ite
 	}
 }
 
-// Txn implements historynode.Store.
+// Txn implements history.Store.
 func (m *Store) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	writes := len(req.Compare) > 0
 	if writes && m.Before != nil {
@@ -130,7 +130,7 @@ func (m *Store) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, e
 	return resp, ctx.Err()
 }
 
-// LastVersion implements historynode.Store.
+// LastVersion implements history.Store.
 func (m *Store) LastVersion(_ context.Context, key []byte, revision int64) (*kvdpb.HistoryVersion, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

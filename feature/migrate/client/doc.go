@@ -14,6 +14,11 @@
 //     changes. If the source has lost writes, it records the difference in the standby and stops.
 //   - During a copy, this machine's disk holds one snapshot of the source.
 //
+// # Preflight checks
+//
+// The checks in preflight.go collect the facts that decide whether a migration can succeed, and what
+// it leaves behind. They change nothing in either cluster.
+//
 // # Cutover
 //
 // [Replicator.Switch] blocks the source's writes (package fence), copies the remaining revisions,
@@ -28,9 +33,4 @@
 //
 // The replicator must never tell the standby that a revision is complete before it has sent all of
 // that revision's events. It must never write to the source; the fence is an alarm, not a write.
-//
-// # MERGED internal feature migrate client preflight
-//
-// Package preflight collects the facts that decide whether a migration can succeed, and what it
-// leaves behind. It changes nothing in either cluster.
 package client

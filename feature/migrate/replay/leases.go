@@ -30,8 +30,8 @@ const (
 	grants = 16
 )
 
-// Leases mirrors the source's leases in the destination.
-type Leases struct {
+// leaseMirror mirrors the source's leases in the destination.
+type leaseMirror struct {
 	from    *source.Source
 	to      *clientv3.Client
 	retrier *source.Retrier
@@ -48,16 +48,16 @@ type Leases struct {
 	}
 }
 
-// NewLeases returns an empty Leases, which keeps its leases alive until ctx ends.
-func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p *source.Retrier) *Leases {
-	l := &Leases{from: from, to: to, retrier: p, ctx: ctx}
+// newLeaseMirror returns an empty leaseMirror, which keeps its leases alive until ctx ends.
+func newLeaseMirror(ctx context.Context, from *source.Source, to *clientv3.Client, p *source.Retrier) *leaseMirror {
+	l := &leaseMirror{from: from, to: to, retrier: p, ctx: ctx}
 	l.mu.held, l.mu.ended = map[int64]context.CancelFunc{}, map[int64]int64{}
 	return l
 }
 
 // Ensure grants, in the destination, the leases that the given keys are attached to. Call it before
 // writing the keys.
-func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
+func (l *leaseMirror) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
 	var unknown []int64
 	l.mu.Lock()
 	seen := map[int64]bool{}
@@ -85,7 +85,7 @@ func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
 }
 
 // Adopt starts sending keep-alives for leases that already exist in the destination.
-func (l *Leases) Adopt(ids ...int64) error {
+func (l *leaseMirror) Adopt(ids ...int64) error {
 	for _, id := range ids {
 		if err := l.keep(id); err != nil {
 			return err
@@ -95,7 +95,7 @@ func (l *Leases) Adopt(ids ...int64) error {
 }
 
 // hold grants the leases that the destination lacks, and keeps all of them alive.
-func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
+func (l *leaseMirror) hold(ctx context.Context, leases []source.Lease) error {
 	calls, callCtx := errgroup.WithContext(ctx)
 	calls.SetLimit(grants)
 	for _, lease := range leases {
@@ -116,9 +116,9 @@ func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
 	return calls.Wait()
 }
 
-// keep sends keep-alives for a lease to the destination, until Leases.Reached revokes the lease.
+// keep sends keep-alives for a lease to the destination, until leaseMirror.Reached revokes the lease.
 // The etcd client shares one stream among the keep-alives of all leases.
-func (l *Leases) keep(id int64) error {
+func (l *leaseMirror) keep(id int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.held[id] != nil {
@@ -140,7 +140,7 @@ func (l *Leases) keep(id int64) error {
 
 // Follow polls the source's leases until ctx ends. It grants new leases in the destination, and
 // records expired or revoked ones so that Reached can revoke them.
-func (l *Leases) Follow(ctx context.Context) error {
+func (l *leaseMirror) Follow(ctx context.Context) error {
 	for range timeutil.Every(ctx, pollInterval) {
 		if err := l.lookOnce(ctx); err != nil {
 			return err
@@ -149,7 +149,7 @@ func (l *Leases) Follow(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-func (l *Leases) lookOnce(ctx context.Context) error {
+func (l *leaseMirror) lookOnce(ctx context.Context) error {
 	l.mu.Lock()
 	held := slices.Collect(maps.Keys(l.mu.held))
 	l.mu.Unlock()
@@ -178,7 +178,7 @@ func (l *Leases) lookOnce(ctx context.Context) error {
 
 // Reached revokes, in the destination, the leases that have ended at the source and whose keys were
 // deleted at or before revision. Call it when the destination has all changes up to that revision.
-func (l *Leases) Reached(ctx context.Context, revision int64) error {
+func (l *leaseMirror) Reached(ctx context.Context, revision int64) error {
 	var over []int64
 	l.mu.Lock()
 	for id, at := range l.mu.ended {

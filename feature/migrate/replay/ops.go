@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Ops converts events to operations, in order. rename, if not nil, maps the keys.
-func Ops(events []*mvccpb.Event, rename func([]byte) []byte) []*etcdserverpb.RequestOp {
+// eventOps converts events to operations, in order. rename, if not nil, maps the keys.
+func eventOps(events []*mvccpb.Event, rename func([]byte) []byte) []*etcdserverpb.RequestOp {
 	ops := make([]*etcdserverpb.RequestOp, len(events))
 	for i, event := range events {
 		key := event.Kv.Key
@@ -16,32 +16,32 @@ func Ops(events []*mvccpb.Event, rename func([]byte) []byte) []*etcdserverpb.Req
 			key = rename(key)
 		}
 		if event.Type == mvccpb.Event_DELETE {
-			ops[i] = Delete(key)
+			ops[i] = deleteOp(key)
 		} else {
-			ops[i] = Put(key, event.Kv.Value, event.Kv.Lease)
+			ops[i] = putOp(key, event.Kv.Value, event.Kv.Lease)
 		}
 	}
 	return ops
 }
 
-// Put returns a transaction operation that puts a key.
-func Put(key, value []byte, lease int64) *etcdserverpb.RequestOp {
+// putOp returns a transaction operation that puts a key.
+func putOp(key, value []byte, lease int64) *etcdserverpb.RequestOp {
 	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{
 		RequestPut: &etcdserverpb.PutRequest{Key: key, Value: value, Lease: lease},
 	}}
 }
 
-// Delete returns a transaction operation that deletes one key.
-func Delete(key []byte) *etcdserverpb.RequestOp {
+// deleteOp returns a transaction operation that deletes one key.
+func deleteOp(key []byte) *etcdserverpb.RequestOp {
 	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestDeleteRange{
 		RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key},
 	}}
 }
 
-// Nest groups operations into nested transactions with the same effect and order. The parameter
+// nestOps groups operations into nested transactions with the same effect and order. The parameter
 // "budget" is the server's --max-txn-ops, which the result stays within. The parameter "width"
 // limits the number of top-level operations in the result, and must not exceed the budget.
-func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.RequestOp, error) {
+func nestOps(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.RequestOp, error) {
 	if len(ops) <= width {
 		return ops, nil
 	}
@@ -59,7 +59,7 @@ func Nest(ops []*etcdserverpb.RequestOp, width, budget int) ([]*etcdserverpb.Req
 		}
 	}
 	if width > 2 {
-		return Nest(ops, width/2, budget)
+		return nestOps(ops, width/2, budget)
 	}
 	return nil, fmt.Errorf("%d operations do not fit into one transaction: the server allows %d", len(ops), budget)
 }

@@ -42,10 +42,10 @@ func TestNestedTxnKeepsOrderAndStaysWithinOperationLimit(t *testing.T) {
 			want := make([]string, size)
 			for i := range ops {
 				want[i] = fmt.Sprint(i)
-				ops[i] = Put([]byte(want[i]), nil, 0)
+				ops[i] = putOp([]byte(want[i]), nil, 0)
 			}
 			for _, width := range []int{budget, budget - 1} {
-				nested, err := Nest(ops, width, budget)
+				nested, err := nestOps(ops, width, budget)
 				require.NoError(t, err, "%d in %d", size, budget)
 				require.LessOrEqual(t, len(nested), width)
 				require.True(t, accepts(nested, budget), "%d in %d", size, budget)
@@ -53,6 +53,6 @@ func TestNestedTxnKeepsOrderAndStaysWithinOperationLimit(t *testing.T) {
 			}
 		}
 	}
-	_, err := Nest(make([]*etcdserverpb.RequestOp, 100), 2, 4)
+	_, err := nestOps(make([]*etcdserverpb.RequestOp, 100), 2, 4)
 	require.Error(t, err)
 }

@@ -17,6 +17,27 @@ import (
 	"github.com/kvd-io/kvd/feature/migrate/source"
 )
 
+// CopyPrefix copies the keys under one prefix from a live cluster to another cluster,
+// optionally under a different prefix, and keeps the copy in sync.
+//
+// Guarantees:
+//
+//   - Each change is applied exactly once and in order, despite lost connections and crashes.
+//     Progress is stored in the destination and updated in the same transaction as the copied keys,
+//     so a later run on any machine resumes from there.
+//   - Only one process copies at a time. When another process takes over a copy, the first one
+//     stops.
+//   - A transaction at the source is applied atomically at the destination. While the copy is
+//     catching up, consecutive transactions may be combined. A transaction is split only if it
+//     exceeds the destination's size limit.
+//   - Leases are copied with their IDs and TTLs, and stay alive for as long as they do at the
+//     source.
+//   - If changes cannot be replayed, both sides are compared and only the differences are written.
+//     This happens when the source has compacted the needed history, or when the destination has
+//     expired leases while no copy was running.
+//
+// The destination assigns its own revisions and versions.
+
 // CopyConfig configures a copy. If authentication is enabled, both clients' users need the root
 // role.
 type CopyConfig struct {
@@ -81,7 +102,7 @@ type copier struct {
 	retrier  source.Retrier
 	// leases mirrors the source's leases in the destination. It is nil if the source and the
 	// destination are the same cluster.
-	leases *Leases
+	leases *leaseMirror
 	same   bool
 	run    string
 
@@ -110,7 +131,7 @@ func CopyPrefix(ctx context.Context, cfg CopyConfig) error {
 	}
 	running, runCtx := errgroup.WithContext(ctx)
 	if !c.same {
-		c.leases = NewLeases(runCtx, c.src, c.To, &c.retrier)
+		c.leases = newLeaseMirror(runCtx, c.src, c.To, &c.retrier)
 		running.Go(func() error { return c.leases.Follow(runCtx) })
 	}
 	running.Go(func() error { return c.copy(runCtx) })
@@ -267,7 +288,7 @@ func (c *copier) copyKeys(ctx context.Context) error {
 			break
 		}
 		there.next()
-		if err := c.add(ctx, c.pending.after, old.Key, Delete(old.Key)); err != nil {
+		if err := c.add(ctx, c.pending.after, old.Key, deleteOp(old.Key)); err != nil {
 			return err
 		}
 	}
@@ -300,7 +321,7 @@ func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyVal
 			}
 			if order < 0 {
 				there.next()
-				if err := c.add(ctx, c.pending.after, old.Key, Delete(old.Key)); err != nil {
+				if err := c.add(ctx, c.pending.after, old.Key, deleteOp(old.Key)); err != nil {
 					return err
 				}
 				continue
@@ -312,7 +333,7 @@ func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyVal
 					break
 				}
 			}
-			if err := c.add(ctx, kv.Key, key, Put(key, kv.Value, kv.Lease)); err != nil {
+			if err := c.add(ctx, kv.Key, key, putOp(key, kv.Value, kv.Lease)); err != nil {
 				return err
 			}
 			break
@@ -386,7 +407,7 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 			return err
 		}
 	}
-	ops := Ops(events, c.renamed)
+	ops := eventOps(events, c.renamed)
 	c.progress.Changes += int64(len(ops))
 	if whole := revision.Begins && revision.Ends && c.place.Part == 0; whole && c.pending.takesAll(ops, c.joined()) {
 		for _, op := range ops {
@@ -410,7 +431,7 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 			next.Revision, next.Part = revision.Number, 0
 		}
 		// Leave room for the operation that updates the checkpoint.
-		nested, err := Nest(ops[:size], c.MaxTxnOps-1, c.MaxTxnOps)
+		nested, err := nestOps(ops[:size], c.MaxTxnOps-1, c.MaxTxnOps)
 		if err != nil {
 			return err
 		}

@@ -68,7 +68,7 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 		return err
 	}
 	key := next.key()
-	ops = append(ops[:len(ops):len(ops)], Put(key, value, 0))
+	ops = append(ops[:len(ops):len(ops)], putOp(key, value, 0))
 	txn := &etcdserverpb.TxnRequest{
 		Compare: []*etcdserverpb.Compare{{
 			Key: key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_EQUAL,

@@ -17,6 +17,48 @@ import (
 	"github.com/kvd-io/kvd/feature/migrate/source"
 )
 
+// RunRollback keeps a stock etcd in sync with the kvd cluster that replaced it, so that a
+// migration can be rolled back. Each kvd revision becomes one etcd transaction with the same
+// revision number.
+//
+// Each transaction advances the etcd's revision by one, and no other client may write to the etcd.
+// The etcd's revision therefore records the progress, and a later run on any machine resumes from
+// there. Both clusters have the same history, so they also have the same create and mod revisions,
+// versions, leases and lease IDs.
+//
+// Sending transactions one at a time would wait for a sync of etcd's log each time. etcd does not
+// guarantee to execute requests in the order they were sent, so concurrent requests cannot simply
+// carry one revision each. Instead, up to 16 revisions form a bundle, which is sent that many times
+// concurrently. Each request contains all the revisions, plus compares on their keys that let etcd
+// determine which revision is next. That revision is applied, whichever request arrives first. A
+// request whose response was lost is sent again, and has no effect if the bundle is complete.
+//
+// A bundle ends before any revision for which no compare can tell whether it was applied. That
+// happens if the revision only deletes a key that the same bundle created, and no other key shows
+// the difference.
+//
+// For each revision number that kvd skipped, a filler key ([Scratch]) is written. This keeps the
+// revision numbers equal. The filler key remains in etcd.
+//
+// Requirements:
+//
+// The etcd must have kvd's history up to some revision. It is either the migration's source, whose
+// fence RunRollback lifts, or an etcd restored from a kvd snapshot. No other client may write to
+// it. Proxies avoid it automatically until Turn. Keep other clients away with network rules or
+// authentication. RunRollback detects another client's write by an unexpected revision number, and stops
+// with an error.
+//
+// Limitations:
+//
+//   - While RunRollback is not running, etcd expires leases on its own, which consumes revisions
+//     that kvd has used for something else. That etcd can then no longer be used for a rollback,
+//     and a new one must be restored from a kvd snapshot.
+//   - Users and roles are not replicated back.
+//   - Lease TTLs restart at the cutover.
+//   - kvd's fence does not block writes that are already in flight, so Turn pauses writes for as
+//     long as a request can take.
+//   - A transaction is replicated atomically, so one that exceeds etcd's size limit is an error.
+
 // Scratch is a filler key. It is written to the etcd once for each revision number that kvd
 // skipped, which keeps the revisions of both clusters equal.
 const Scratch = "\x00kvd/skipped"
@@ -62,7 +104,7 @@ func (e *DivergedError) Error() string {
 type replicator struct {
 	RollbackConfig
 	retrier source.Retrier
-	leases  *Leases
+	leases  *leaseMirror
 	// from reads from kvd, and there from the destination etcd.
 	from, there *source.Source
 	// reached is the etcd's revision. skipped counts the dummy writes that advanced the etcd past
@@ -118,7 +160,7 @@ func (c *replicator) run(ctx context.Context) error {
 	}
 	c.planned = c.reached
 	running, runCtx := errgroup.WithContext(ctx)
-	c.leases = NewLeases(runCtx, c.from, c.To, &c.retrier)
+	c.leases = newLeaseMirror(runCtx, c.from, c.To, &c.retrier)
 	if err := c.reopen(runCtx); err != nil {
 		return err
 	}
@@ -284,7 +326,7 @@ const many = 1000
 // one range deletion if the etcd has no other keys in that range.
 func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) < many {
-		return Ops(events, nil), nil
+		return eventOps(events, nil), nil
 	}
 	var puts []string
 	for _, event := range events {
@@ -314,7 +356,7 @@ func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdse
 // "puts".
 func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) == 1 {
-		return Ops(events, nil), nil
+		return eventOps(events, nil), nil
 	}
 	first, end := events[0].Kv.Key, append(bytes.Clone(events[len(events)-1].Kv.Key), 0)
 	put, _ := slices.BinarySearch(puts, string(first))
@@ -325,7 +367,7 @@ func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts
 			return nil, err
 		}
 		if state.Keys == int64(len(events)) {
-			op := Delete(first)
+			op := deleteOp(first)
 			op.GetRequestDeleteRange().RangeEnd = end
 			return []*etcdserverpb.RequestOp{op}, nil
 		}

@@ -107,7 +107,7 @@ func TestBatchedRevisionsApplyOnceDespiteRepeatedRequests(t *testing.T) {
 			b := newBundle(rest[:min(len(rest), 1+random.IntN(maxSteps))])
 			ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 			for i, s := range b.steps {
-				ops[i] = Ops(s.events, nil)
+				ops[i] = eventOps(s.events, nil)
 			}
 			request := b.request(ops)
 			for i := range len(b.steps) + random.IntN(3) {

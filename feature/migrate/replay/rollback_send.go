@@ -46,7 +46,7 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	for i, s := range b.steps {
 		all, err := c.ops(ctx, s.events)
 		if err == nil {
-			all, err = Nest(all, c.MaxTxnOps, c.MaxTxnOps)
+			all, err = nestOps(all, c.MaxTxnOps, c.MaxTxnOps)
 		}
 		if err != nil {
 			return fmt.Errorf("revision %d: %w", s.number, err)

@@ -23,20 +23,10 @@
 //   - Memory is bounded by one page of keys or one watch message. A slow consumer of Follow slows
 //     down the stream, and the source keeps the history on its disk in the meantime.
 //
+// The other migration tools also use this package's retries (retry.go), and its handling of
+// encoded gRPC messages (verbatim.go).
+//
 // # What it must never do
 //
 // It must never write to the source.
-//
-// # MERGED internal feature migrate client internal retry
-//
-// Package retry retries requests to an etcd-compatible server until the server responds.
-//
-// It distinguishes errors that a retry may fix from permanent ones, such as a missing permission,
-// an invalid request or compacted history. It must only be used for requests that are safe to
-// repeat.
-//
-// # MERGED internal feature migrate client internal verbatim
-//
-// Package verbatim handles gRPC messages in their wire format. A proxy can forward such a message
-// without decoding it, and a sender that repeats one needs to encode it only once.
 package source

@@ -13,6 +13,12 @@ import (
 	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
+// This file retries requests to an etcd-compatible server until the server responds.
+//
+// It distinguishes errors that a retry may fix from permanent ones, such as a missing permission,
+// an invalid request or compacted history. It must only be used for requests that are safe to
+// repeat.
+
 // Attempt is the timeout for one attempt of a request. The next attempt may go to another member.
 const Attempt = 30 * time.Second
 

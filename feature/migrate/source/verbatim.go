@@ -7,6 +7,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// This file handles gRPC messages in their wire format. A proxy can forward such a message
+// without decoding it, and a sender that repeats one needs to encode it only once.
+
 // RawFrame is an encoded message.
 type RawFrame struct{ Bytes []byte }
 

@@ -68,7 +68,7 @@ func (s *fakeServer) Watch(stream pb.Watch_WatchServer) error {
 // interceptors saw.
 type world struct {
 	server *fakeServer
-	conn   *LocalConn
+	conn   *localConn
 	mu     sync.Mutex
 	seen   []string
 }
@@ -93,7 +93,7 @@ func newWorld() *world {
 			return next(server, s)
 		}
 	}
-	services := NewLocalServices(codec.Codec{}, []grpc.UnaryServerInterceptor{unary("first"), unary("second")},
+	services := newLocalServices(codec.Codec{}, []grpc.UnaryServerInterceptor{unary("first"), unary("second")},
 		[]grpc.StreamServerInterceptor{stream("first"), stream("second")})
 	pb.RegisterLeaseServer(services, w.server)
 	pb.RegisterWatchServer(services, w.server)

@@ -29,7 +29,7 @@ func heartbeatAfter(revision int64) Log {
 // stores a heartbeat through it.
 func share(t *testing.T, root store.Store) func(Log) {
 	s := NewHeartbeatSharer(func(context.Context, backuptarget.Target) (store.Store, error) { return root, nil },
-		func() time.Duration { return 2 * oneDay }, zap.NewNop())
+		func() time.Duration { return 2 * day }, zap.NewNop())
 	go s.Run(t.Context())
 	return func(l Log) {
 		stored := make(chan struct{})
@@ -49,7 +49,7 @@ func TestSharedFilesOfEarlierRunsExpire(t *testing.T) {
 			files := 0
 			require.NoError(t, root.List(t.Context(), "", func(store.File) error { files++; return nil }))
 			require.Equal(t, want, files, "on %s", time.Now())
-			time.Sleep(oneDay)
+			time.Sleep(day)
 		}
 	})
 }

@@ -29,7 +29,7 @@ func (c *counter) sums() *kvdpb.Work {
 	return w
 }
 
-func paces(r *HeatMap, now time.Time, seconds, columns uint32) []Pace {
+func paces(r *heatMap, now time.Time, seconds, columns uint32) []Pace {
 	all := make([]Pace, columns)
 	for i, s := range r.PaceReport(&kvdpb.PaceReportRequest{Seconds: seconds, Columns: columns}, now).Steps {
 		all[i].Add(s, 1)
@@ -41,14 +41,14 @@ func paces(r *HeatMap, now time.Time, seconds, columns uint32) []Pace {
 // downsampling.
 func TestRateAndLatencyHistorySurvivesRestartAndDownsampling(t *testing.T) {
 	path, now := filepath.Join(t.TempDir(), "heat"), roundDown(time.Now(), time.Hour).Add(30*time.Second)
-	start := func() (*HeatMap, *counter) {
-		r, c := NewHeatMap(now), newCounter()
+	start := func() (*heatMap, *counter) {
+		r, c := newHeatMap(now), newCounter()
 		r.Count(c.sums)
 		r.Keep(path, func(err error) { t.Error(err) })
 		r.load()
 		return r, c
 	}
-	minute := func(r *HeatMap, c *counter, slow time.Duration) {
+	minute := func(r *heatMap, c *counter, slow time.Duration) {
 		for i := range 100 {
 			took := time.Millisecond
 			if i >= 90 {

@@ -55,7 +55,7 @@ func (o hostOperations) Move(ctx context.Context, shard, from, to uint64, wait b
 }
 
 // hostRole opens the client ports and returns the API configuration of the host cluster.
-func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
+func hostRole(c *cluster.Cluster, hosted hostComponents) (r role, err error) {
 	tenants := hosted.Tenants
 	r = role{
 		cluster: listedPlacement{c.Placement}, membership: c.Membership, tls: hosted.TLS, newCollector: metrics.New,

@@ -13,8 +13,24 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// LocalServices is a registry of services. They must be registered before the first call.
-type LocalServices struct {
+// This file lets a member call its own gRPC services in process, on behalf of the client whose
+// request it is serving.
+//
+//   - [localServices] holds services and their interceptors, like a grpc.Server.
+//   - [localConn] is a grpc.ClientConnInterface to those services. It encodes and decodes messages
+//     as gRPC does, so the two sides never share memory.
+//
+// Guarantees:
+//
+//  1. A call runs with the identity of the request passed to [localServices.As], that is, its
+//     metadata and its peer with the certificate, regardless of the call's own context. The call
+//     has no more permissions than that client.
+//  2. A stream ends when its context or its handler ends. Nothing is buffered: a sender blocks
+//     until the other side receives.
+//  3. Errors are the same as a network client would get.
+
+// localServices is a registry of services. They must be registered before the first call.
+type localServices struct {
 	codec   encoding.CodecV2
 	unary   grpc.UnaryServerInterceptor
 	stream  grpc.StreamServerInterceptor
@@ -32,9 +48,9 @@ type streamMethod struct {
 	desc   grpc.StreamDesc
 }
 
-// NewLocalServices returns a registry without services. The first interceptor is the outermost.
-func NewLocalServices(codec encoding.CodecV2, unary []grpc.UnaryServerInterceptor, stream []grpc.StreamServerInterceptor) *LocalServices {
-	return &LocalServices{
+// newLocalServices returns a registry without services. The first interceptor is the outermost.
+func newLocalServices(codec encoding.CodecV2, unary []grpc.UnaryServerInterceptor, stream []grpc.StreamServerInterceptor) *localServices {
+	return &localServices{
 		codec: codec, unary: chainUnary(unary), stream: chainStream(stream),
 		methods: map[string]method{}, streams: map[string]streamMethod{},
 	}
@@ -61,7 +77,7 @@ func chainStream(all []grpc.StreamServerInterceptor) grpc.StreamServerIntercepto
 }
 
 // RegisterService implements grpc.ServiceRegistrar.
-func (s *LocalServices) RegisterService(desc *grpc.ServiceDesc, server any) {
+func (s *localServices) RegisterService(desc *grpc.ServiceDesc, server any) {
 	for _, m := range desc.Methods {
 		s.methods["/"+desc.ServiceName+"/"+m.MethodName] = method{server: server, handle: m.Handler}
 	}
@@ -72,23 +88,23 @@ func (s *LocalServices) RegisterService(desc *grpc.ServiceDesc, server any) {
 
 // As returns a connection whose calls have the identity of the caller in ctx. It does not need to
 // be closed.
-func (s *LocalServices) As(ctx context.Context) *LocalConn {
-	c := &LocalConn{services: s}
+func (s *localServices) As(ctx context.Context) *localConn {
+	c := &localConn{services: s}
 	c.metadata, _ = metadata.FromIncomingContext(ctx)
 	c.peer, _ = peer.FromContext(ctx)
 	return c
 }
 
-// LocalConn implements grpc.ClientConnInterface.
-type LocalConn struct {
-	services *LocalServices
+// localConn implements grpc.ClientConnInterface.
+type localConn struct {
+	services *localServices
 	metadata metadata.MD
 	// peer is nil if the caller's context had no gRPC peer, as in tests.
 	peer *peer.Peer
 }
 
 // as returns ctx with the metadata and peer of the client that this connection acts for.
-func (c *LocalConn) as(ctx context.Context) context.Context {
+func (c *localConn) as(ctx context.Context) context.Context {
 	ctx = metadata.NewIncomingContext(ctx, c.metadata)
 	p := c.peer
 	if p == nil {
@@ -98,7 +114,7 @@ func (c *LocalConn) as(ctx context.Context) context.Context {
 }
 
 // Invoke implements grpc.ClientConnInterface. It ignores call options.
-func (c *LocalConn) Invoke(ctx context.Context, name string, args, reply any, _ ...grpc.CallOption) error {
+func (c *localConn) Invoke(ctx context.Context, name string, args, reply any, _ ...grpc.CallOption) error {
 	s := c.services
 	m, ok := s.methods[name]
 	if !ok {
@@ -134,7 +150,7 @@ func asStatus(err error) error {
 }
 
 // NewStream implements grpc.ClientConnInterface.
-func (c *LocalConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, name string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *localConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, name string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	s := c.services
 	m, ok := s.streams[name]
 	if !ok {

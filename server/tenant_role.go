@@ -19,7 +19,7 @@ import (
 // it.
 const imposedLimit = "tenant"
 
-// tenantRole holds the state with which a Service enforces the limits of a tenant.
+// tenantRole holds the state with which a service enforces the limits of a tenant.
 type tenantRole struct {
 	*cluster.Cluster
 	// splitting is a semaphore that serializes shard splits. It is held from the check of the
@@ -35,14 +35,14 @@ type tenantRole struct {
 	}
 }
 
-func newTenant(c *cluster.Cluster) *tenantRole {
+func newTenantRole(c *cluster.Cluster) *tenantRole {
 	t := &tenantRole{Cluster: c, splitting: make(chan struct{}, 1), authMemory: c.Memory.Sessions.Hold()}
 	c.OnClose(t.authMemory.Release)
 	return t
 }
 
 // ApplyLimits applies the quota and the rate limit in a tenant's record.
-func (c *Service) ApplyLimits() {
+func (c *service) ApplyLimits() {
 	applied := &c.tenant.applied
 	applied.Lock()
 	defer applied.Unlock()
@@ -58,20 +58,20 @@ func (c *Service) ApplyLimits() {
 }
 
 // TenantLoops returns the background loops of a tenant, which run only while it is active.
-func (c *Service) TenantLoops() []func(context.Context) { return c.periodic }
+func (c *service) TenantLoops() []func(context.Context) { return c.periodic }
 
 // TenantTick records the progress of a tenant's pending shard operations, and a loss of quorum. It
 // reports whether the tenant needs its background loops even without writes: to merge idle shards,
 // to clear alarms, or to continue a backup.
-func (c *Service) TenantTick() (needsLoops bool) {
+func (c *service) TenantTick() (needsLoops bool) {
 	c.API.CheckQuorum() // a tenant member starts its API only for its first client
 	v := c.Placement.View()
 	c.SampleOperations(v)
 	return c.Operations.Balancer().Needed() || v.Map.Len() > 1 || len(v.Alarms) > 0 || c.backups.Enabled()
 }
 
-// Report implements tenantnode.Seat.
-func (c *Service) Report(r *kvdpb.SeatReport, brief bool) {
+// Report implements tenant.Member.
+func (c *service) Report(r *kvdpb.SeatReport, brief bool) {
 	if err := c.Safety.Ready(); err != nil {
 		r.Lacks = err.Error()
 	}

@@ -18,8 +18,8 @@ import (
 const caughtUpTimeout = 2 * time.Second
 
 // standby returns the feature that lets this cluster be the destination of a migration.
-func (c *Service) standby(r role) feature.Feature {
-	service := migrate.New(migrate.Config{
+func (c *service) standby(r role) feature.Feature {
+	svc := migrate.New(migrate.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, CheckSpace: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
 			secret := make([]byte, authstate.SecretBytes)
@@ -30,19 +30,19 @@ func (c *Service) standby(r role) feature.Feature {
 		BcryptCost: int(c.Config.BcryptCost), StreamRange: c.Router.RangeStream,
 		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
-	f := migrate.NewService(standbyService{service, c})
+	f := migrate.NewService(standbyService{svc, c})
 	f.Methods = append(f.Methods, migrate.RestoreMethods(&migrate.Restorer{
-		Standby: service, Send: c.Router.SendHistory, Leases: c.Leases.List,
+		Standby: svc, Send: c.Router.SendHistory, Leases: c.Leases.List,
 	})...)
 	f.Metrics = append(f.Metrics, migrate.Metrics{View: c.Placement.View})
 	return f
 }
 
-// standbyService wraps migratenode.Service. Its Status method also reports this member's
+// standbyService wraps migrate.Standby. Its Status method also reports this member's
 // capabilities for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
 	*migrate.Service
-	server *Service
+	server *service
 }
 
 // Status implements kvdpb.StandbyAdminServer.
@@ -60,7 +60,7 @@ func (s standbyService) Status(ctx context.Context, req *kvdpb.StandbyStatusRequ
 
 // allCaughtUp waits until all members have applied the cluster state. Members that do not respond
 // in time apply it later.
-func (c *Service) allCaughtUp(ctx context.Context) {
+func (c *service) allCaughtUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, caughtUpTimeout)
 	defer cancel()
 	if err := c.Placement.AllCaughtUp(ctx); err != nil {

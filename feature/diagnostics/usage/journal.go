@@ -48,12 +48,12 @@ type journal struct {
 // Keep makes the recorder persist its history: Run loads the file at path, and appends each
 // completed time interval to it. A missing or corrupt file is not an error. onError is called
 // whenever writes start to fail.
-func (r *HeatMap) Keep(path string, onError func(error)) {
+func (r *heatMap) Keep(path string, onError func(error)) {
 	r.journal = &journal{path: path, onError: onError}
 }
 
 // load restores the recorded history from the journal file.
-func (r *HeatMap) load() {
+func (r *heatMap) load() {
 	past, err := r.journal.open(r.mu.since)
 	r.journal.report(err)
 	r.mu.Lock()

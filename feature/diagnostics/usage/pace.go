@@ -10,11 +10,11 @@ import (
 
 // Count makes the recorder also track the number and duration of requests. sums returns the totals
 // since the process started. Count must be called before Run.
-func (r *HeatMap) Count(sums func() *kvdpb.Work) { r.sums = sums }
+func (r *heatMap) Count(sums func() *kvdpb.Work) { r.sums = sums }
 
-// work returns the running totals of requests and their durations, or nil if HeatMap.Count has not
+// work returns the running totals of requests and their durations, or nil if heatMap.Count has not
 // enabled them.
-func (r *HeatMap) work() *kvdpb.Work {
+func (r *heatMap) work() *kvdpb.Work {
 	if r.sums == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (p *Pace) Quantile(share float64) float64 {
 
 // PaceReport returns the request counts and latencies in time intervals of equal length, the last
 // of which ends now.
-func (r *HeatMap) PaceReport(req *kvdpb.PaceReportRequest, now time.Time) *kvdpb.PaceReport {
+func (r *heatMap) PaceReport(req *kvdpb.PaceReportRequest, now time.Time) *kvdpb.PaceReport {
 	r.mu.Lock()
 	past, before := r.mu.past, r.mu.before
 	present := column{from: r.mu.since, to: now, spots: slices.Concat(r.mu.present, r.mu.moving, r.mu.fresh)}

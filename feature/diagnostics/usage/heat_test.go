@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func report(r *HeatMap, now time.Time, seconds, columns uint32) (*kvdpb.HeatReport, []float64) {
+func report(r *heatMap, now time.Time, seconds, columns uint32) (*kvdpb.HeatReport, []float64) {
 	rep := r.Report(&kvdpb.HeatReportRequest{Seconds: seconds, Columns: columns, Spots: maxSpots}, now)
 	sums := make([]float64, len(rep.Columns))
 	for i, c := range rep.Columns {
@@ -27,7 +27,7 @@ func report(r *HeatMap, now time.Time, seconds, columns uint32) (*kvdpb.HeatRepo
 
 func TestHotKeyGetsItsOwnRangeInHeatReport(t *testing.T) {
 	begin := time.Unix(1_000_000_000, 0) // the 20 s below fall within one 30 s step
-	r := NewHeatMap(begin)
+	r := newHeatMap(begin)
 	random := rand.New(rand.NewPCG(1, 1))
 	for i := range 4000 {
 		if i%4 == 0 {
@@ -63,7 +63,7 @@ func TestHotKeyGetsItsOwnRangeInHeatReport(t *testing.T) {
 // Downsampling keeps two weeks of history in a bounded number of steps, and preserves the rates.
 func TestOldHistoryIsDownsampled(t *testing.T) {
 	begin := time.Now()
-	r, now := NewHeatMap(begin), begin
+	r, now := newHeatMap(begin), begin
 	for minute := range 15 * 24 * 60 {
 		r.addAnonymous(fmt.Appendf(nil, "k%d", minute%10), false, 60)
 		now = now.Add(time.Minute)
@@ -86,7 +86,7 @@ func TestOldHistoryIsDownsampled(t *testing.T) {
 // A report names the busiest clients for a key range and a past time interval.
 func TestHeatReportListsBusiestClientsOfAKeyRange(t *testing.T) {
 	begin := time.Now()
-	r, now := NewHeatMap(begin), begin
+	r, now := newHeatMap(begin), begin
 	random := rand.New(rand.NewPCG(1, 1))
 	for minute := range 60 {
 		// Add many clients with few requests each. Their keys sort first, but they must not
@@ -125,14 +125,14 @@ func TestHeatReportListsBusiestClientsOfAKeyRange(t *testing.T) {
 }
 
 func TestReportIsEmptyWithoutRequests(t *testing.T) {
-	r := NewHeatMap(time.Now())
+	r := newHeatMap(time.Now())
 	rep, _ := report(r, time.Now(), 60, 3)
 	require.Len(t, rep.Columns, 3)
 	require.Empty(t, rep.Columns[2].Spots)
 }
 
 func BenchmarkAdd(b *testing.B) {
-	r, key, client := NewHeatMap(time.Now()), []byte("/registry/pods/default/a"), Client{Address: "10.0.0.7", User: "system"}
+	r, key, client := newHeatMap(time.Now()), []byte("/registry/pods/default/a"), Client{Address: "10.0.0.7", User: "system"}
 	for b.Loop() {
 		r.Add(key, true, 1, client)
 		if len(r.mu.fresh) == maxFresh {
@@ -144,7 +144,7 @@ func BenchmarkAdd(b *testing.B) {
 // A traffic peak has the same height in the report, no matter when the report is requested.
 func TestSuccessiveHeatReportsShowSameCountForTrafficPeak(t *testing.T) {
 	begin := time.Unix(1_000_000_020, 0)
-	r := NewHeatMap(begin)
+	r := newHeatMap(begin)
 	r.addAnonymous([]byte("k"), true, 600)
 	for second := 5; second <= 300; second += 5 {
 		now := begin.Add(time.Duration(second) * time.Second)
@@ -165,7 +165,7 @@ func TestHistorySurvivesRestart(t *testing.T) {
 		if content, err := os.ReadFile(path); err == nil && damage != nil {
 			require.NoError(t, os.WriteFile(path, damage(content), 0o600))
 		}
-		r := NewHeatMap(now)
+		r := newHeatMap(now)
 		r.Keep(path, func(err error) { t.Error(err) })
 		r.load()
 		rep, found := report(r, now, 3600, 60)
@@ -221,6 +221,6 @@ func TestDownsamplingDoesNotMergeIntervalsAcrossDowntime(t *testing.T) {
 }
 
 // addAnonymous records a request whose client is unknown.
-func (r *HeatMap) addAnonymous(key []byte, write bool, weight float64) {
+func (r *heatMap) addAnonymous(key []byte, write bool, weight float64) {
 	r.Add(key, write, weight, Client{})
 }

@@ -11,10 +11,10 @@ import (
 )
 
 // features lists all features of a cluster. Adding a feature adds one line here.
-func (c *Service) features(r role) []feature.Feature {
+func (c *service) features(r role) []feature.Feature {
 	admit := &admission.Control{Auth: c.Auth, Limiter: c.limits.Limiter(), TenantLimit: r.tenancy.Limit, Guard: c.Space, Tenant: c.Admission}
 	return append(r.features,
-		c.Health.Feature(),
+		c.clusterHealth.Feature(),
 		c.Events.Feature(),
 		c.storage.Feature(),
 		c.backups.Feature(),

@@ -14,7 +14,7 @@ import (
 )
 
 // openInsight builds the components that record and report how the cluster is used.
-func (c *Service) openInsight() {
+func (c *service) openInsight() {
 	cfg := usage.Config{Member: c.Identity.Member, Logger: c.Log.Named("api")}
 	if c.Tenant == nil { // tenants get no files, because 1,000 tenants would write 1,000 files each minute
 		cfg.HeatFile, cfg.SlowFile = filepath.Join(c.Dir, datadir.HeatName), filepath.Join(c.Dir, datadir.SlowName)
@@ -30,7 +30,7 @@ func (c *Service) openInsight() {
 }
 
 // slowest returns the slowest recent writes of the shards that this member owns.
-func (c *Service) slowest(now time.Time) (all []logging.SlowestEntry[shard.SlowWrite]) {
+func (c *service) slowest(now time.Time) (all []logging.SlowestEntry[shard.SlowWrite]) {
 	c.Manager.Each(func(r *shard.Replica) bool {
 		all = append(all, r.Slowest(now)...)
 		return true
@@ -42,7 +42,7 @@ func (c *Service) slowest(now time.Time) (all []logging.SlowestEntry[shard.SlowW
 const measureEvery = 2 * time.Second
 
 // measureTraffic updates the request rates of the replicas until ctx is canceled.
-func (c *Service) measureTraffic(ctx context.Context) {
+func (c *service) measureTraffic(ctx context.Context) {
 	for range timeutil.Every(ctx, measureEvery) {
 		now := time.Now()
 		c.Manager.Each(func(r *shard.Replica) bool {

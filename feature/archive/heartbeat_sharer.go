@@ -32,7 +32,7 @@ const (
 
 	directory = "kvd-tenants/.idle/"
 	dayFormat = "20060102"
-	oneDay    = 24 * time.Hour
+	day       = 24 * time.Hour
 )
 
 // HeartbeatSharer collects the heartbeats of one member's idle tenants and stores them together.
@@ -142,7 +142,7 @@ func (s *HeartbeatSharer) collect() (f *sharedFile, contents map[string][]byte, 
 	defer s.mu.Unlock()
 	f, contents = s.mu.file, map[string][]byte{}
 	for timeline, e := range f.entries {
-		if time.Since(e.added) > keep+oneDay {
+		if time.Since(e.added) > keep+day {
 			delete(f.entries, timeline)
 			continue
 		}
@@ -186,7 +186,7 @@ func (s *HeartbeatSharer) update(ctx context.Context, f *sharedFile, contents ma
 
 // removeOld removes this process's previous file, and the expired files of other processes.
 func (s *HeartbeatSharer) removeOld(ctx context.Context, f *sharedFile, previous string) error {
-	oldest := prefixOf(f.id, time.Now().Add(-s.keep()-oneDay))
+	oldest := prefixOf(f.id, time.Now().Add(-s.keep()-day))
 	var names []string
 	err := f.store.List(ctx, directory+f.id, func(file store.File) error {
 		if file.Name < oldest || file.Name == previous {

@@ -68,7 +68,7 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupResponse) error {
 }
 
 // keys iterates over the keys of the backup, which it requests from the client page by page. It
-// implements historynode.Request.Past.
+// implements Request.Past.
 func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		var last []byte

@@ -38,7 +38,7 @@ func (s *callerStore) permitted(ctx context.Context, more auth.Check, do func(co
 	}, do)
 }
 
-// Read implements historynode.Store.
+// Read implements Store.
 func (s *callerStore) Read(ctx context.Context, start, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		for key := start; key != nil; {
@@ -71,7 +71,7 @@ func (s *callerStore) Read(ctx context.Context, start, end []byte, revision int6
 	}
 }
 
-// LastVersion implements historynode.Store.
+// LastVersion implements Store.
 func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int64) (last *kvdpb.HistoryVersion, err error) {
 	req := &kvdpb.HistoryVersionsRequest{Key: key, Limit: 1}
 	if revision > 0 {
@@ -87,7 +87,7 @@ func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int6
 	return last, err
 }
 
-// Txn implements historynode.Store.
+// Txn implements Store.
 func (s *callerStore) Txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
 	if err := s.admit.CheckAlarms(ctx, req, proto.Size(req)); err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func (s *callerStore) txnCheck(ctx context.Context, req *pb.TxnRequest) auth.Che
 	}
 }
 
-// Leases implements historynode.Store.
+// Leases implements Store.
 func (s *callerStore) Leases(ctx context.Context) (map[int64]struct{}, error) {
 	all, _, err := s.leases.List(ctx)
 	if err != nil {

@@ -10,6 +10,22 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// The heat map records which keys this member's clients accessed and when: per minute for the last
+// hours, and in longer intervals for two weeks.
+//
+// It receives a sample of the requests, each weighted by the number of requests that it represents.
+// Each interval keeps at most a few dozen key ranges. The ranges adapt to the accessed keys, so a
+// single hot key gets its own range. All intervals together use at most a few megabytes.
+//
+// It also records the number of requests, their latency and the number of failures in each
+// interval. These figures cover all requests, not a sample.
+//
+// Completed intervals are also written to a file, which is read when the member restarts. The file
+// is best effort: it is never synced, its records have checksums, and unreadable records are
+// silently dropped.
+//
+// It must never store a value, or more than the beginning of a key.
+
 const (
 	// maxKey is the number of leading bytes of a key that are recorded.
 	maxKey = 96
@@ -31,8 +47,8 @@ type tier struct {
 
 var tiers = []tier{{time.Minute, 180}, {5 * time.Minute, 288}, {time.Hour, 14 * 24}}
 
-// HeatMap keeps the history of requests by key range.
-type HeatMap struct {
+// heatMap keeps the history of requests by key range.
+type heatMap struct {
 	// journal persists the history, and is nil if nothing is kept on disk. Only Run's goroutine
 	// uses it.
 	journal *journal
@@ -68,16 +84,16 @@ type column struct {
 	pace *kvdpb.PaceStep
 }
 
-// NewHeatMap returns a recorder whose history starts at the given time.
-func NewHeatMap(now time.Time) *HeatMap {
-	r := &HeatMap{}
+// newHeatMap returns a recorder whose history starts at the given time.
+func newHeatMap(now time.Time) *heatMap {
+	r := &heatMap{}
 	r.mu.began, r.mu.since, r.mu.past = now, now, make([][]column, len(tiers))
 	return r
 }
 
 // Add records a sampled request of a client. weight is the number of requests that the sample
 // represents.
-func (r *HeatMap) Add(key []byte, write bool, weight float64, client Client) {
+func (r *heatMap) Add(key []byte, write bool, weight float64, client Client) {
 	name := string(key[:min(len(key), maxKey)])
 	one := spot{first: name, last: name}
 	if write {
@@ -98,7 +114,7 @@ func (r *HeatMap) Add(key []byte, write bool, weight float64, client Client) {
 }
 
 // Run merges the buffered samples until ctx is canceled.
-func (r *HeatMap) Run(ctx context.Context) {
+func (r *heatMap) Run(ctx context.Context) {
 	if r.journal != nil {
 		r.load()
 	}
@@ -128,7 +144,7 @@ func roundDown(now time.Time, step time.Duration) time.Time {
 // flush merges the buffered samples into the current time interval. It then completes that interval
 // if its time is up. The parameter last is true when the recorder is stopping, and also completes
 // the interval. Only Run's goroutine may call flush, because flush modifies the intervals.
-func (r *HeatMap) flush(now time.Time, last bool) {
+func (r *heatMap) flush(now time.Time, last bool) {
 	r.mu.Lock()
 	r.mu.moving, r.mu.fresh = r.mu.fresh, nil
 	present, since, past, before := slices.Concat(r.mu.present, r.mu.moving), r.mu.since, r.mu.past, r.mu.before
@@ -242,7 +258,7 @@ func (c *column) part(from, to time.Time) float64 {
 
 // Report returns the requests for the keys from req.Start to req.End, in time intervals of equal
 // length. An empty End means no upper bound. The per-client request counts are lower bounds.
-func (r *HeatMap) Report(req *kvdpb.HeatReportRequest, now time.Time) *kvdpb.HeatReport {
+func (r *heatMap) Report(req *kvdpb.HeatReportRequest, now time.Time) *kvdpb.HeatReport {
 	r.mu.Lock()
 	began, past, present := r.mu.began, r.mu.past, column{from: r.mu.since, to: now, spots: slices.Concat(r.mu.present, r.mu.moving, r.mu.fresh)}
 	r.mu.Unlock()

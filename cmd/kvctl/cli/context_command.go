@@ -74,7 +74,7 @@ a context only if --context names it and it lists those endpoints.`,
 func EditContexts(cmd *cobra.Command, done string, change func(*ContextsEditor) error) error {
 	path, err := contextsPath(cmd)
 	if err == nil {
-		err = EditContextsFile(path, change)
+		err = editContextsFile(path, change)
 	}
 	if err == nil {
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), done)
@@ -88,7 +88,7 @@ func LoadContexts(cmd *cobra.Command) (*ContextsFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	file, err := LoadContextsFile(path)
+	file, err := loadContextsFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return file, nil
 	}
@@ -130,7 +130,7 @@ func setContext(cmd *cobra.Command, args []string) error {
 	return EditContexts(cmd, "Saved context "+name+".", func(e *ContextsEditor) (err error) {
 		c := e.Contexts[name]
 		if list, _ := globalSetting(cmd, "endpoints"); typed("endpoints") {
-			c.Endpoints = SplitEndpoints(list)
+			c.Endpoints = splitEndpoints(list)
 		}
 		for flag, field := range map[string]*string{"user": &c.User, TenantFlag: &c.Tenant} {
 			if typed(flag) {
@@ -186,7 +186,7 @@ func contextsPath(cmd *cobra.Command) (string, error) {
 	if path, _ := globalSetting(cmd, contextsFileFlag); path != "" {
 		return path, nil
 	}
-	return DefaultContextsPath()
+	return defaultContextsPath()
 }
 
 // selectedContext is the context that applies to a command. The zero value means none.
@@ -222,7 +222,7 @@ func selectContext(cmd *cobra.Command) (selectedContext, error) {
 	} else if err != nil {
 		return selectedContext{tenantUnknown: true}, fmt.Errorf("cannot read the contexts: %w", err)
 	}
-	file, err := LoadContextsFile(path)
+	file, err := loadContextsFile(path)
 	if !named {
 		name = file.Current
 	}
@@ -240,7 +240,7 @@ func selectContext(cmd *cobra.Command) (selectedContext, error) {
 	saved.Context = *c
 	list, _ := globalSetting(cmd, "endpoints")
 	foreign := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
-	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(SplitEndpoints(list), foreign) {
+	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(splitEndpoints(list), foreign) {
 		return saved, nil
 	}
 	switch typed := cmd.Root().PersistentFlags().Changed; {
