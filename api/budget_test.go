@@ -37,7 +37,7 @@ func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
 	cfg.Ports, cfg.Usage = nil, usage.New(usage.Config{}) // the fixture's server is running its recorder
 	cfg.add(
-		history.NewService(struct{ history.HistoryStore }{}, nil), history.NewUndo(struct{ history.Router }{}, cfg.Leases, nil),
+		history.NewService(history.Reader{}, nil), history.NewUndo(struct{ history.Router }{}, cfg.Leases, nil),
 		migrate.NewService(kvdpb.UnimplementedStandbyAdminServer{}), tenant.NewService(kvdpb.UnimplementedTenantAdminServer{}),
 	)
 	withConsole(&cfg)

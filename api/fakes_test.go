@@ -388,7 +388,7 @@ func authOff(t testing.TB) *auth.Service {
 	return service
 }
 
-// fakeMember is the LimitStore and the Health of a member that has all its data.
+// fakeMember is the Store and the Health of a member that has all its data.
 type fakeMember struct{ shardsErr error }
 
 func (fakeMember) Report() Storage {
@@ -417,8 +417,8 @@ func withShardAdmin(c *Config, status health.ServiceSources, operations admin.Sh
 			Alive: func(uint64) bool { return true },
 		}),
 		health.NewService(status),
-		diagnostics.NewService(struct{ diagnostics.Reports }{}, c.Leases, nil, nil),
-		admin.NewLimitService(struct{ admin.LimitStore }{}, nil),
+		diagnostics.NewService(nil, c.Leases, nil, nil),
+		admin.NewLimitService(nil, nil),
 	}
 }
 

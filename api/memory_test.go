@@ -176,7 +176,8 @@ func TestRangeStreamsOfLargeValuesFitIntoTheResponseMemory(t *testing.T) {
 		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return streams-f.server.responses.Stats().Waiting <= (roomBytes+exemptBytes)/streamBytes }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return streams-f.server.responses.Stats().Waiting <= (roomBytes+exemptBytes)/streamBytes },
+		time.Minute, time.Millisecond)
 }
 
 func TestJSONGatewayBuffersCountAgainstTenantMemoryBudget(t *testing.T) {

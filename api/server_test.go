@@ -370,7 +370,8 @@ func TestHealthVersionAndMetricsEndpointsReportMemberState(t *testing.T) {
 		"/readyz":                   "ok\n",
 		"/livez?verbose":            "[+]progress ok\n[+]serializable_read ok\nok\n",
 		"/readyz/linearizable_read": "ok\n",
-		"/version":                  `{"etcdserver":"` + etcd.Version + `","etcdcluster":"3.7.0","storage":"3.7.0","kvd":"` + version.Version + `","kvd_level":10}`,
+		"/version": `{"etcdserver":"` + etcd.Version + `","etcdcluster":"3.7.0","storage":"3.7.0","kvd":"` +
+			version.Version + `","kvd_level":10}`,
 	} {
 		code, body := get(path)
 		require.Equal(t, 200, code, path)

@@ -56,5 +56,6 @@
 // c.Mesh.Registrar() as a dependency and register a service.
 // api/features_test.go has a complete example.
 //
-// A feature cannot import packages api and server, because both import features. It names what it needs from the member in a Config, which the server fills in.
+// A feature cannot import packages api and server, because both import features. It names what it
+// needs from the member in a Config, which the server fills in.
 package feature

@@ -55,7 +55,7 @@ type compactorConfig struct {
 	Logger  *zap.Logger
 }
 
-// compactor compacts until it is closed.
+// compactor runs from Start until it is closed.
 type compactor struct {
 	cfg    compactorConfig
 	log    *zap.Logger

@@ -56,7 +56,8 @@
 // member.go builds the components from the bottom up. Each component receives its
 // dependencies when it is constructed. A call in the other direction is registered before the
 // cluster starts (cluster/hooks.go, host/residents.go). The host cluster and the tenants run the
-// same code; cluster/options.go lists what differs. A tenant also has no ports, and cannot use what would affect its hosts.
+// same code; cluster/options.go lists what differs. A tenant also has no ports, and cannot use what
+// would affect its hosts.
 //
 // # Lock order across packages
 //

@@ -56,8 +56,8 @@ type rateLimits struct {
 	imposed atomic.Pointer[kvdpb.Limit]
 }
 
-// newRateLimits returns a rateLimits. The caller must pass each new cluster state to Changed, call Run, and
-// register the rateLimits gRPC service.
+// newRateLimits returns the rate limits of a member. The caller must pass each new cluster state to
+// Changed, call Run, and register the Limits gRPC service.
 func newRateLimits(cfg rateLimitsConfig) *rateLimits {
 	return &rateLimits{cfg: cfg, limiter: limit.New()}
 }

@@ -19,7 +19,7 @@ const caughtUpTimeout = 2 * time.Second
 
 // standby returns the feature that lets this cluster be the destination of a migration.
 func (c *service) standby(r role) feature.Feature {
-	svc := migrate.New(migrate.Config{
+	svc := migrate.NewStandby(migrate.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, CheckSpace: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
 			secret := make([]byte, authstate.SecretBytes)
@@ -41,13 +41,13 @@ func (c *service) standby(r role) feature.Feature {
 // standbyService wraps migrate.Standby. Its Status method also reports this member's
 // capabilities for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
-	*migrate.Service
+	*migrate.Standby
 	server *service
 }
 
 // Status implements kvdpb.StandbyAdminServer.
 func (s standbyService) Status(ctx context.Context, req *kvdpb.StandbyStatusRequest) (*kvdpb.StandbyStatus, error) {
-	now, err := s.Service.Status(ctx, req)
+	now, err := s.Standby.Status(ctx, req)
 	if err != nil {
 		return nil, err
 	}

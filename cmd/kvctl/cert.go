@@ -372,7 +372,8 @@ func newCertRenewCommand() *cobra.Command {
 		}
 		out := cmd.OutOrStdout()
 		fmt.Fprintf(out, "Renewed the certificates of %s and %s until %s.\n",
-			output.FormatCount(uint64(len(d.Members)), "member"), output.FormatCount(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
+			output.FormatCount(uint64(len(d.Members)), "member"), output.FormatCount(uint64(len(renewal.Users)), "user"),
+			renewal.Expiry.UTC().Format(time.DateOnly))
 		if renewal.CAs {
 			fmt.Fprintln(out, "The CA certificates were extended too. Every member and client needs the new copy before the old one expires.")
 		}

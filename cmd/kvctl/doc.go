@@ -3,7 +3,8 @@
 // "cluster", and for snapshot files.
 //
 // This package assembles the command tree, adapts etcdctl's commands, and has the commands that
-// belong to no feature, such as "cert". The other commands are in admincmd, backupcmd, healthcmd, historycmd, migratecmd and tenantcmd. What they share is in package cli.
+// belong to no feature, such as "cert". The other commands are in admincmd, backupcmd, healthcmd,
+// historycmd, migratecmd and tenantcmd. What they share is in package cli.
 //
 // # etcdctl's commands
 //

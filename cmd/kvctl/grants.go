@@ -19,8 +19,9 @@ import (
 	"github.com/kvd-io/kvd/internal/textutil"
 )
 
-// The functions in this file give a user access to key prefixes, through a role with the user's name. They use
-// only etcd's API. Each function can be repeated, so a second run completes an interrupted one.
+// The functions in this file give a user access to key prefixes, through a role with the user's
+// name. They use only etcd's API. Each function can be repeated, so a second run completes an
+// interrupted one.
 
 // grantedUser is a user and the key prefixes that it may use.
 type grantedUser struct {

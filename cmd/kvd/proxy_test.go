@@ -41,7 +41,8 @@ func TestProxyPrintsHelpAndRejectsInvalidFlags(t *testing.T) {
 // A proxy starts and stops cleanly while its cluster is unreachable.
 func TestProxyStartsAndStopsWithoutCluster(t *testing.T) {
 	h := newHarness(t)
-	h.args = []string{"proxy", "--from=http://" + testutil.LoopbackAddress(t), "--listen-client-urls=http://" + testutil.LoopbackAddress(t), "--log-outputs=" + h.log}
+	h.args = []string{"proxy", "--from=http://" + testutil.LoopbackAddress(t), "--listen-client-urls=http://" + testutil.LoopbackAddress(t),
+		"--log-outputs=" + h.log}
 	h.signals <- syscall.SIGTERM
 	code, log := h.run(t)
 	require.Equal(t, exitStopped, code, h.stderr.String())

@@ -3,8 +3,8 @@
 //
 // # Services
 //
-//   - [NewShardService] lists and changes shards, changes settings and removes members. It validates
-//     requests and formats responses, and [Operations] does the work.
+//   - [NewShardService] lists and changes shards, changes settings and removes members. It
+//     validates requests and formats responses, and [Operations] does the work.
 //   - [NewMemberService] has the membership changes that etcd's API lacks. Its methods require the
 //     root role, and are recorded in the audit log. The placement group decides whether a change is
 //     safe. A tenant must never serve it, because the tenant's hosts choose its members.

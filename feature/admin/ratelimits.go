@@ -7,24 +7,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// LimitStore changes the rate limits of the cluster. Errors are gRPC statuses.
-type LimitStore interface {
-	SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
-	RemoveLimit(ctx context.Context, name string) error
-}
-
 // ListLimitsFunc returns all limits, and their usage on all members.
 type ListLimitsFunc = func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
 
 // NewLimitService returns the feature that lists, sets and removes rate limits. workers are the
 // background loops that keep this member's share of each limit up to date.
-func NewLimitService(store LimitStore, list ListLimitsFunc, workers ...feature.Loop) feature.Feature {
+func NewLimitService(ops *Operations, list ListLimitsFunc, workers ...feature.Loop) feature.Feature {
 	set := func(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.LimitSetResponse, error) {
-		l, err := store.SetLimit(ctx, req)
+		l, err := ops.SetLimit(ctx, req)
 		return &kvdpb.LimitSetResponse{Limit: l}, err
 	}
 	remove := func(ctx context.Context, req *kvdpb.LimitRemoveRequest) (*kvdpb.LimitRemoveResponse, error) {
-		return &kvdpb.LimitRemoveResponse{}, store.RemoveLimit(ctx, req.Name)
+		return &kvdpb.LimitRemoveResponse{}, ops.RemoveLimit(ctx, req.Name)
 	}
 	changes := feature.Policy{Cost: feature.Essential, Audit: feature.AuditAll}
 	return feature.Feature{Workers: workers, Methods: []feature.Method{

@@ -97,7 +97,7 @@ func (o *Operations) ChangeSetting(ctx context.Context, name, value string, rese
 	}
 }
 
-// SetLimit implements LimitStore.
+// SetLimit creates or changes a rate limit.
 func (o *Operations) SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error) {
 	return o.changeLimit(ctx, req.Name, func(before *kvdpb.Limit) (*kvdpb.Limit, error) {
 		if before == nil && req.Prefix == nil && req.User == nil {
@@ -122,7 +122,7 @@ func (o *Operations) SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (
 	})
 }
 
-// RemoveLimit implements LimitStore.
+// RemoveLimit removes a rate limit.
 func (o *Operations) RemoveLimit(ctx context.Context, name string) error {
 	_, err := o.changeLimit(ctx, name, func(before *kvdpb.Limit) (*kvdpb.Limit, error) {
 		if before == nil {

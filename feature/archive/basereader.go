@@ -268,7 +268,7 @@ func (r *sectionReader) index(ctx context.Context) (*kvdpb.ArchiveIndex, error) 
 	}
 	offset, length := int64(binary.BigEndian.Uint64(footer)), int64(binary.BigEndian.Uint64(footer[8:]))
 	padded := r.Size - sha256.Size - offset
-	if length < 0 || length > min(padded, maxPlain) || padded-length > minBaseBytes {
+	if length < 0 || length > min(padded, maxPlain) || padded-length > MinBaseBytes {
 		return nil, r.corrupt("it does not end with an index")
 	}
 	stored, err := r.readAll(ctx, offset, padded)

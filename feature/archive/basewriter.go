@@ -23,10 +23,6 @@ const (
 	baseHeader = baseMagic + "01 compressed snapshot: use kvctl backup restore, level 8 or later\n"
 	// baseFooter is the size of the index's offset, length and checksum at the end of the file.
 	baseFooter = 8 + 8 + sha256.Size
-	// All releases report a base as truncated unless it has minBaseBytes and ends one checksum
-	// after a multiple of sectorBytes, so the file is padded to such a size.
-	minBaseBytes = 8 << 10
-	sectorBytes  = 512
 	// sectionBytes is the uncompressed size at which a new section begins within a shard.
 	sectionBytes = 64 << 20
 )
@@ -136,8 +132,9 @@ func (w *BaseWriter) Finish(revision int64, c *etcdfile.Contents) (size int64, e
 	if err := w.end(); err != nil {
 		return 0, err
 	}
+	// The padding gives the file a size that no release reports as truncated.
 	summed := w.out.bytes + baseFooter - sha256.Size
-	padding := make([]byte, max(minBaseBytes, (summed+sectorBytes-1)/sectorBytes*sectorBytes)-summed)
+	padding := make([]byte, max(MinBaseBytes, (summed+sectorBytes-1)/sectorBytes*sectorBytes)-summed)
 	tail := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(padding, uint64(index.Offset)), uint64(index.Length))
 	if _, err := w.out.Write(tail); err != nil {
 		return 0, err

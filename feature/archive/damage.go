@@ -13,13 +13,13 @@ import (
 
 const (
 	// DamageDir is the subdirectory of a backup timeline that holds the markers of corrupt files
-	// (see Marker).
+	// (see DamageMarker).
 	DamageDir = "damaged/"
 	// MinBaseBytes is the minimum size of a base snapshot file in a continuous backup, because the
 	// file's meta pages alone take that much. The size of such a file, without its trailing
-	// checksum, is always a multiple of minSectorBytes.
-	MinBaseBytes   = 8 << 10
-	minSectorBytes = 512
+	// checksum, is always a multiple of sectorBytes.
+	MinBaseBytes = 8 << 10
+	sectorBytes  = 512
 )
 
 // Truncated reports whether a base snapshot or a log file of a continuous backup has a size that no
@@ -28,7 +28,7 @@ func Truncated(name string, size int64) bool {
 	if strings.HasSuffix(name, ".kvdlog") {
 		return size <= sha256.Size
 	}
-	return size < MinBaseBytes || strings.HasSuffix(name, ".db") && size%minSectorBytes != sha256.Size
+	return size < MinBaseBytes || strings.HasSuffix(name, ".db") && size%sectorBytes != sha256.Size
 }
 
 // DamageMarker is an empty file that records that another file is corrupt.

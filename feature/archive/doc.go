@@ -3,9 +3,10 @@
 //
 // # Layout
 //
-// At the target, each timeline of a cluster has a directory named ID-NUMBER. ID is a random backup id, or the cluster ID for backups that began below cluster
-// compatibility level 5. A new timeline starts when the cluster's history has diverged from the
-// backup, because the cluster was restarted from an older disk image or with --force-new-cluster.
+// At the target, each timeline of a cluster has a directory named ID-NUMBER. ID is a random backup
+// id, or the cluster ID for backups that began below cluster compatibility level 5. A new timeline
+// starts when the cluster's history has diverged from the backup, because the cluster was restarted
+// from an older disk image or with --force-new-cluster.
 //
 //	ID-NUMBER/log/FROM-TO-TIME-RUN.kvdlog   the changes of revisions FROM to TO
 //	ID-NUMBER/base/REVISION-TIME-RUN.db     a base: a snapshot of the store; .db.age if encrypted

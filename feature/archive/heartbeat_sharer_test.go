@@ -79,7 +79,8 @@ func TestOnlyAHeartbeatAfterTheLastFileExtendsATimeline(t *testing.T) {
 			require.Equal(t, c.want, catalog.Latest(), name)
 		}
 
-		r, err := shared.Extend(t.Context(), sharedTenantDir, nil, root, sharedTenantDir+"/").Get(t.Context(), sharedTenantDir+"/"+line.Prefix()+heartbeat.Name())
+		r, err := shared.Extend(t.Context(), sharedTenantDir, nil, root, sharedTenantDir+"/").
+			Get(t.Context(), sharedTenantDir+"/"+line.Prefix()+heartbeat.Name())
 		require.NoError(t, err)
 		content, err := io.ReadAll(r)
 		require.NoError(t, errors.Join(err, r.Close()))

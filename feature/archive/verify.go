@@ -112,7 +112,8 @@ func (v *verifier) tolerate(err error) bool {
 		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Timeline, maxFailures))
 		return false
 	}
-	return v.ctx.Err() == nil && !diskutil.IsDiskFull(err) && !store.IsOutage(err) && !errors.Is(err, backuptarget.ErrNoKey) && !errors.Is(err, backuptarget.ErrOtherKey)
+	return v.ctx.Err() == nil && !diskutil.IsDiskFull(err) && !store.IsOutage(err) &&
+		!errors.Is(err, backuptarget.ErrNoKey) && !errors.Is(err, backuptarget.ErrOtherKey)
 }
 
 // readRemaining checks the log files that the replay has not reached.

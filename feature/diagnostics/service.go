@@ -31,15 +31,6 @@ const (
 	maxLeaseLookups, maxLeaseKeys = 16, 100
 )
 
-// Reports collects data from all members. It receives requests with the defaults filled in.
-type Reports interface {
-	Space(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error)
-	Heat(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
-	Pace(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	Requests(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
-	Watches(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
-}
-
 // Leases lists the leases of the cluster. *lease.Manager implements it.
 type Leases interface {
 	List(ctx context.Context) (all []lease.Info, revision int64, err error)
@@ -48,7 +39,7 @@ type Leases interface {
 
 type server struct {
 	kvdpb.UnimplementedShardAdminServer
-	reports Reports
+	reports *Insight
 	leases  Leases
 	tree    TreeFunc
 	admit   *admission.Control
@@ -77,7 +68,7 @@ var readsPrefix = &feature.Permission{Confirm: true, Check: func(c *auth.Caller,
 }}
 
 // NewService returns the feature that serves the diagnostic methods of the ShardAdmin gRPC service.
-func NewService(reports Reports, leases Leases, tree TreeFunc, admit *admission.Control) feature.Feature {
+func NewService(reports *Insight, leases Leases, tree TreeFunc, admit *admission.Control) feature.Feature {
 	s := &server{reports: reports, leases: leases, tree: tree, admit: admit}
 	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, s, policies)}
 }

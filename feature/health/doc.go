@@ -9,8 +9,8 @@
 //
 // The package must never change any state, and a status must never wait for the sequencer.
 //
-// [NewService] serves the status, the versions of the members, and whether members are safe to stop.
-// Status and safe-to-stop work without quorum.
+// [NewService] serves the status, the versions of the members, and whether members are safe to
+// stop. Status and safe-to-stop work without quorum.
 //
 // # Related packages
 //

@@ -113,7 +113,7 @@ func (h *Health) Feature() feature.Feature {
 	routes := &sharedCheck{run: h.outdone}
 	if h.c.Tenant != nil {
 		// A tenant gets fewer checks and background loops. It must not see details of the host
-		// process, and package server already runs its readiness check.
+		// process, and the tenant member already runs its readiness check.
 		f := NewService(ServiceSources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		f.Readiness["shard_routes"] = routes.check

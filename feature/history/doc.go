@@ -1,8 +1,8 @@
 // Package history reads keys as they were at an earlier revision or time, and restores them to that
 // state.
 //
-// [NewService] serves the reads. It applies the same permissions and rate limits as a range request.
-// Compacted revisions also need the root role.
+// [NewService] serves the reads. It applies the same permissions and rate limits as a range
+// request. Compacted revisions also need the root role.
 //
 // [NewUndo] restores a key or a range of keys, from history or from a backup. It computes a plan,
 // and then writes it. The caller needs read and write permission for all of these keys.
@@ -35,7 +35,8 @@
 //
 // # Invariants
 //
-// Every write is guarded by a compare. At most one part is in memory. Planning and writing never read the clock.
+// Every write is guarded by a compare. At most one part is in memory. Planning and writing never
+// read the clock.
 //
 // # Related packages
 //

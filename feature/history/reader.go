@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// Reader implements HistoryStore. It reads the keys through the router, and looks up the times of
-// revisions in the cluster state.
+// Reader reads the history of the cluster. Its errors are returned to clients. It reads the keys
+// through the router, and looks up the times of revisions in the cluster state.
 type Reader struct {
 	*router.Router
 	View func() *clusterstate.View
@@ -39,7 +39,7 @@ func (p Reader) pointInTime(revision int64) *kvdpb.HistoryMoment {
 	return &kvdpb.HistoryMoment{Revision: revision}
 }
 
-// Reach implements HistoryStore.
+// Reach reports how far back the history can be read.
 func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) {
 	oldest, g, err := p.Oldest(ctx)
 	if err != nil {
@@ -55,7 +55,8 @@ func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) 
 	return resp, nil
 }
 
-// Versions implements HistoryStore.
+// Versions works like the method of router.Router, except that each version includes the time of
+// its write.
 func (p Reader) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	resp, err := p.Router.Versions(ctx, req)
 	if err != nil {
@@ -67,7 +68,7 @@ func (p Reader) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest)
 	return resp, nil
 }
 
-// Resolve implements HistoryStore.
+// Resolve finds the revision that a request refers to.
 func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error) {
 	oldest, g, err := p.Oldest(ctx)
 	if err != nil {

@@ -22,20 +22,9 @@ const (
 	maxVersions     = 1000
 )
 
-// HistoryStore reads the history of the cluster. Its errors are returned to clients.
-type HistoryStore interface {
-	// PastRange reads keys at an earlier revision, and Versions lists the versions of a key. Both
-	// work like the methods of router.Router, except that each version includes the time of its
-	// write.
-	PastRange(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error
-	Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
-	Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error)
-	Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error)
-}
-
 type server struct {
 	kvdpb.UnimplementedHistoryServer
-	store HistoryStore
+	store Reader
 	admit *admission.Control
 }
 
@@ -46,7 +35,7 @@ var policies = feature.Policies{
 }
 
 // NewService returns the feature that serves the History gRPC service.
-func NewService(store HistoryStore, admit *admission.Control) feature.Feature {
+func NewService(store Reader, admit *admission.Control) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.History_ServiceDesc, &server{store: store, admit: admit}, policies)}
 }
 

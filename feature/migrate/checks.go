@@ -37,7 +37,7 @@ func invalid(format string, args ...any) error {
 }
 
 // limited reports whether the caller is one of a tenant's own users, which the hosts do not trust.
-func (s *Service) limited(ctx context.Context) bool {
+func (s *Standby) limited(ctx context.Context) bool {
 	return s.cfg.Admission.Memory != nil && !reqctx.IsAdministrator(ctx)
 }
 
@@ -63,7 +63,7 @@ func printable(text string) string {
 }
 
 // checkRevision checks the revision that the cluster would have after adding bump.
-func (s *Service) checkRevision(ctx context.Context, revision, bump int64) error {
+func (s *Standby) checkRevision(ctx context.Context, revision, bump int64) error {
 	limit := int64(maxRevision)
 	if s.limited(ctx) {
 		limit /= 2
@@ -109,7 +109,7 @@ func checkLeases(leases []*kvdpb.StandbyLease) error {
 
 // admitUsers checks imported users and roles, and gives them the form that etcd's Auth service
 // would have produced. It leaves a nil state alone.
-func (s *Service) admitUsers(ctx context.Context, users *kvdpb.AuthState) (err error) {
+func (s *Standby) admitUsers(ctx context.Context, users *kvdpb.AuthState) (err error) {
 	if users == nil {
 		return nil
 	}

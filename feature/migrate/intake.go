@@ -65,7 +65,7 @@ type intake struct {
 }
 
 // openIntake starts to receive from stream. The caller must close the intake.
-func (s *Service) openIntake(stream grpc.ServerStream) *intake {
+func (s *Standby) openIntake(stream grpc.ServerStream) *intake {
 	in := &intake{
 		share: s.trustedMemory(), copies: 1, parts: make(chan *protoutil.Encoded, readAheadParts), window: semaphore.NewWeighted(readAheadBytes),
 	}

@@ -24,7 +24,7 @@ import (
 // Restorer implements kvdpb.RestoreAdminServer.
 type Restorer struct {
 	kvdpb.UnimplementedRestoreAdminServer
-	Standby *Service
+	Standby *Standby
 	// Send is router.Router.SendHistory, and Leases is lease.Manager.List.
 	Send   func(context.Context, *kvdpb.HistoryRequest) ([]*kvdpb.HistoryAnswer, error)
 	Leases func(context.Context) ([]lease.Info, int64, error)

@@ -18,7 +18,7 @@ type laggingMember struct {
 	onBarrier func()
 }
 
-func newLaggingMember(f *fake) (*laggingMember, *Service) {
+func newLaggingMember(f *fake) (*laggingMember, *Standby) {
 	m, s := &laggingMember{fake: f, view: f.View(), onBarrier: func() {}}, f.service()
 	s.cfg.Placement = m
 	return m, s
@@ -32,7 +32,7 @@ func (m *laggingMember) Barrier(context.Context) error {
 	return nil
 }
 
-func beginSession(t *testing.T, s *Service, feeder uint64) uint64 {
+func beginSession(t *testing.T, s *Standby, feeder uint64) uint64 {
 	now, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5, Feeder: feeder})
 	require.NoError(t, err)
 	return now.Standby.Session

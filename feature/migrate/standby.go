@@ -22,19 +22,19 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// Placement is the part of the placement node that Service needs.
+// Placement is the part of the placement node that Standby needs.
 type Placement interface {
 	Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
 	Barrier(ctx context.Context) error
 	View() *clusterstate.View
 }
 
-// Router is the part of the router that Service needs.
+// Router is the part of the router that Standby needs.
 type Router interface {
 	WriteHistory(ctx context.Context, h *router.History) (newest int64, err error)
 }
 
-// Config configures a Service.
+// Config configures a Standby.
 type Config struct {
 	Placement Placement
 	Router    Router
@@ -59,8 +59,8 @@ type Config struct {
 	Logger      *zap.Logger
 }
 
-// Service implements kvdpb.StandbyAdminServer.
-type Service struct {
+// Standby implements kvdpb.StandbyAdminServer.
+type Standby struct {
 	kvdpb.UnimplementedStandbyAdminServer
 	cfg Config
 	// trustedMemory returns the memory budget for imports by the host cluster or its
@@ -68,9 +68,9 @@ type Service struct {
 	trustedMemory func() *memlimit.Share
 }
 
-// New returns a service.
-func New(cfg Config) *Service {
-	return &Service{cfg: cfg, trustedMemory: sync.OnceValue(func() *memlimit.Share { return memlimit.New(0).Share() })}
+// NewStandby returns a Standby.
+func NewStandby(cfg Config) *Standby {
+	return &Standby{cfg: cfg, trustedMemory: sync.OnceValue(func() *memlimit.Share { return memlimit.New(0).Share() })}
 }
 
 const (
@@ -84,7 +84,7 @@ const (
 )
 
 // change applies a standby command in the placement group, and returns the resulting status.
-func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
 	// The command contains parts of the request, and an unknown field would stop every member.
 	if protoutil.CheckKnownFields(cmd) != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request has a field that this release does not know: upgrade the members")
@@ -120,7 +120,7 @@ func refusal(err error) error {
 }
 
 // now returns the standby's status from this member's local view.
-func (s *Service) now() *kvdpb.StandbyStatus {
+func (s *Standby) now() *kvdpb.StandbyStatus {
 	v := s.cfg.Placement.View()
 	b := v.Standby()
 	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), Restored: v.Restored(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
@@ -131,7 +131,7 @@ func (s *Service) now() *kvdpb.StandbyStatus {
 }
 
 // Follow implements kvdpb.StandbyAdminServer.
-func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
 	if err := checkName("the source's name", req.Name); err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.
 }
 
 // Copy implements kvdpb.StandbyAdminServer.
-func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
 	if err := s.checkRevision(ctx, req.Exact, 0); err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvd
 }
 
 // Users implements kvdpb.StandbyAdminServer.
-func (s *Service) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*kvdpb.StandbyStatus, error) {
 	users := req.GetUsers()
 	if users == nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request contains no users")
@@ -173,7 +173,7 @@ func (s *Service) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*k
 
 // keepsUsers reports whether the standby keeps its users instead of copying those of a source
 // without authentication. It fails if the standby must keep them but the caller cannot handle that.
-func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest) (bool, error) {
+func (s *Standby) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest) (bool, error) {
 	if req.Users.Enabled {
 		return false, nil
 	}
@@ -198,7 +198,7 @@ func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest
 }
 
 // Tell implements kvdpb.StandbyAdminServer.
-func (s *Service) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvdpb.StandbyStatus, error) {
 	cmd := &kvdpb.StandbyCommand{Session: req.Session}
 	var err error
 	switch p, c := req.Progress, req.Comparison; {
@@ -221,7 +221,7 @@ func (s *Service) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvd
 }
 
 // Status implements kvdpb.StandbyAdminServer.
-func (s *Service) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*kvdpb.StandbyStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
 	if err := s.cfg.Placement.Barrier(ctx); err != nil {
@@ -232,7 +232,7 @@ func (s *Service) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*k
 
 // Keys implements kvdpb.StandbyAdminServer. It also works during a copy, so that the migration tool
 // can compare the keys with the source's.
-func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvdpb.StandbyKeysResponse, error) {
+func (s *Standby) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvdpb.StandbyKeysResponse, error) {
 	if err := s.checkSession(ctx, req.Session); err != nil {
 		return nil, err
 	}
@@ -264,7 +264,7 @@ var errPageFull = errors.New("the page of keys is full")
 // checkSession returns an error unless session is the standby's current replication session. If
 // this member does not know the session yet, it catches up first, because the session may have just
 // begun through another member.
-func (s *Service) checkSession(ctx context.Context, session uint64) error {
+func (s *Standby) checkSession(ctx context.Context, session uint64) error {
 	if session > s.cfg.Placement.View().Standby().GetSession() {
 		if _, err := s.Status(ctx, nil); err != nil {
 			return err
@@ -281,7 +281,7 @@ func (s *Service) checkSession(ctx context.Context, session uint64) error {
 
 // drainSessions waits until no write of an earlier session is in flight, and returns the highest
 // revision of any shard.
-func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int64, err error) {
+func (s *Standby) drainSessions(ctx context.Context, session uint64) (newest int64, err error) {
 	err = s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
 		newest, err = s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact})
 		return err
@@ -290,7 +290,7 @@ func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int
 }
 
 // Open implements kvdpb.StandbyAdminServer.
-func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvdpb.StandbyStatus, error) {
+func (s *Standby) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvdpb.StandbyStatus, error) {
 	if err := s.checkSession(ctx, req.Session); err != nil {
 		return nil, err
 	}

@@ -40,13 +40,13 @@ const (
 
 // Write implements kvdpb.StandbyAdminServer. It writes the source's history to the standby in
 // batches (rounds), and receives the messages of the next batch while it writes the current one.
-func (s *Service) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdpb.StandbyStatus]) error {
+func (s *Standby) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdpb.StandbyStatus]) error {
 	in := s.openIntake(stream)
 	defer in.close()
 	return in.finish(s.write(in, stream.Send))
 }
 
-func (s *Service) write(in *intake, report func(*kvdpb.StandbyStatus) error) error {
+func (s *Standby) write(in *intake, report func(*kvdpb.StandbyStatus) error) error {
 	ctx := in.ctx
 	var r *feed
 	for {
@@ -81,7 +81,7 @@ func (s *Service) write(in *intake, report func(*kvdpb.StandbyStatus) error) err
 
 // feed holds the state of one Write stream.
 type feed struct {
-	s       *Service
+	s       *Standby
 	session uint64
 	// reached is the standby's revision. upto is the last revision that has been received
 	// completely.
@@ -108,7 +108,7 @@ func (r *feed) complete() int {
 
 // begin checks the first message of a stream against the standby's session and revision, and
 // returns the stream's state.
-func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, error) {
+func (s *Standby) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, error) {
 	now, err := s.Status(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -213,9 +213,9 @@ func (r *feed) round(ctx context.Context) error {
 	return r.s.takeLeases(ctx, r.session, gone)
 }
 
-// advance records the standby's new revision in the placement group. Unlike Service.change, it does
+// advance records the standby's new revision in the placement group. Unlike Standby.change, it does
 // not read the status afterward, which would delay every batch.
-func (s *Service) advance(ctx context.Context, session uint64, from, to int64) error {
+func (s *Standby) advance(ctx context.Context, session uint64, from, to int64) error {
 	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session,
 		Step: &kvdpb.StandbyCommand_Advance{Advance: &kvdpb.StandbyAdvance{From: from, To: to}}}))
 	return refusal(err)
@@ -223,7 +223,7 @@ func (s *Service) advance(ctx context.Context, session uint64, from, to int64) e
 
 // writeEvents checks the quota for events of the given size, and calls write until it succeeds. In
 // a tenant, a large batch waits for its turn like any other large write.
-func (s *Service) writeEvents(ctx context.Context, session uint64, size int, write func(context.Context, *clusterstate.View) error) error {
+func (s *Standby) writeEvents(ctx context.Context, session uint64, size int, write func(context.Context, *clusterstate.View) error) error {
 	if err := s.cfg.CheckSpace(ctx, size); err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ var errTooManyLeases = status.Error(codes.FailedPrecondition,
 		"Revoke leases at the source, or ask an administrator of the host cluster to run the command with kvctl --tenant")
 
 // takeLeases applies the source's lease changes concurrently.
-func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.StandbyLease) error {
+func (s *Standby) takeLeases(ctx context.Context, session uint64, some []*kvdpb.StandbyLease) error {
 	if slices.ContainsFunc(some, func(l *kvdpb.StandbyLease) bool { return l.Ttl > 0 }) {
 		if err := s.cfg.CheckSpace(ctx, len(some)*leaseBytes); err != nil {
 			return err
@@ -268,7 +268,7 @@ func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.
 }
 
 // retry retries an idempotent step of a session until it succeeds or fails permanently.
-func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
+func (s *Standby) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
 	delay := timeutil.NewBackoff(retryFirst, retryMax)
 	for {
 		if err := cmp.Or(status.FromContextError(ctx.Err()).Err(), s.checkSession(ctx, session)); err != nil {

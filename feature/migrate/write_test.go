@@ -81,8 +81,8 @@ func (f *fake) WriteHistory(_ context.Context, h *router.History) (int64, error)
 	return 0, f.step("write")
 }
 
-func (f *fake) service() *Service {
-	return New(Config{Placement: f, Router: f, CaughtUp: func(context.Context) {}, CheckSpace: func(context.Context, int) error { return nil },
+func (f *fake) service() *Standby {
+	return NewStandby(Config{Placement: f, Router: f, CaughtUp: func(context.Context) {}, CheckSpace: func(context.Context, int) error { return nil },
 		Admission: &admission.Control{}, AdmitUsers: func(*kvdpb.AuthState) error { return nil }, Logger: zap.NewNop(),
 		CheckAuthDisable: func() error { return nil },
 		StreamRange: func(_ context.Context, _ *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
@@ -175,7 +175,7 @@ func TestStandbyWritesLeasesAndEventsBeforeAdvancingItsRevision(t *testing.T) {
 
 func TestStandbyWriteRejectsInvalidMessages(t *testing.T) {
 	require.Equal(t, codes.FailedPrecondition, status.Code(newFake(t).service().Write(&call{ctx: t.Context(), parts: []*kvdpb.StandbyWrite{{Session: 1}}})))
-	begin := func() (*fake, *Service) {
+	begin := func() (*fake, *Standby) {
 		f := newFake(t)
 		s := f.service()
 		_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})

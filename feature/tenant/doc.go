@@ -1,5 +1,5 @@
 // Package tenant runs additional, isolated clusters (tenants) on the members of the host cluster.
-// A tenant is a complete cluster, and its members are called seats. This package manages the
+// A tenant is a complete cluster, and its record calls its members seats. This package manages the
 // relation between tenants and hosts.
 //
 //	admin.go, settings.go    the TenantAdmin API, which service.go declares

@@ -51,7 +51,7 @@ func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 		w.paths = append(w.paths, filepath.Join(cfg.Dir, "tie"), filepath.Join(cfg.WALDir, "log", "tie"))
 	}
 	// Make the paths absolute. Package multiraft opens the Raft log by its absolute path, and
-	// package inventory compares paths as strings.
+	// package diskfs compares paths as strings.
 	for i := range dirs {
 		if dirs[i], err = filepath.Abs(dirs[i]); err != nil {
 			return nil, err

@@ -13,9 +13,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A context is a name for the endpoints of
-// a cluster and the credentials for them. The contexts file holds paths, and never a secret. Edits are
-// atomic, and keep the comments and entries that they do not concern.
+// A context is a name for the endpoints of a cluster and the credentials for them. The contexts
+// file holds paths, and never a secret. Edits are atomic, and keep the comments and entries that
+// they do not concern.
 
 // Context is a named set of connection settings for kvctl. Each YAML key supplies the value of the
 // global flag with the same name.

@@ -1,5 +1,6 @@
 // Package cli holds what all kvctl commands share: the root command with its global flags, the
-// command's target, and the connection to it. The commands are in cmd/kvctl and in its packages whose names end in cmd.
+// command's target, and the connection to it. The commands are in cmd/kvctl and in its packages
+// whose names end in cmd.
 //
 // A target consists of endpoints, a tenant and credentials. The command from NewRoot resolves it
 // once, before a subcommand runs. Flags take precedence over the KVCTL_* and ETCDCTL_* environment

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 )
 
-// The reachability check finds out whether endpoints accept connections, and explains why they do not. It must
-// not use gRPC, because etcdctl's commands set gRPC's logger after the check.
+// The reachability check finds out whether endpoints accept connections, and explains why they do
+// not. It must not use gRPC, because etcdctl's commands set gRPC's logger after the check.
 
 // ReachTimeout is how long an endpoint may take to accept a connection.
 func ReachTimeout(global *command.GlobalFlags) time.Duration {

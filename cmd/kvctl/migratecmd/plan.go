@@ -105,7 +105,8 @@ func (p *movePlan) judgeLimits(against, differs func(format string, args ...any)
 	switch {
 	case b.Quota == 0:
 	case s.InUse > b.Quota:
-		against("the source holds %s, but the destination's quota is %s: %s, or compact the source", output.FormatSize(s.InUse), output.FormatSize(b.Quota), raise)
+		against("the source holds %s, but the destination's quota is %s: %s, or compact the source",
+			output.FormatSize(s.InUse), output.FormatSize(b.Quota), raise)
 	case float64(s.InUse) > quotaWarning*float64(b.Quota):
 		differs("the source holds %s, which is close to the destination's quota of %s: %s", output.FormatSize(s.InUse), output.FormatSize(b.Quota), raise)
 	}

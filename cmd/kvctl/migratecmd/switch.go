@@ -81,7 +81,8 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				"source_renews_leases": turned.SourceRenews, "left_behind": leftBehind})
 			reporter.say("The cluster has taken the source's place after revision %d. "+
 				"Writes were paused for %.1f s.\nPoint clients at the new endpoints. To be able to roll back, run: %s",
-				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", migrateclient.SourceName(m.source)+m.from.credentialFlags("to")))
+				turned.Revision, turned.Pause.Seconds(),
+				m.cluster.Command("migrate back --to %s", migrateclient.SourceName(m.source)+m.from.credentialFlags("to")))
 			for _, item := range leftBehind {
 				reporter.say("Not copied: %s.", output.OneLine(item))
 			}

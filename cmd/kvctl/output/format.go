@@ -66,7 +66,7 @@ func ShellWord(word string) string {
 	return "$'" + out.String() + "'"
 }
 
-// FormatKey formats a key so that it is readable and parse.FormatKey can parse it. The key is
+// FormatKey formats a key so that it is readable and cli.ParseKey can parse it. The key is
 // quoted as a Go string if it is empty or unprintable, begins with a quote or a parenthesis, or
 // begins or ends with whitespace.
 func FormatKey(key []byte) string {

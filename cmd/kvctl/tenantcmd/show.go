@@ -64,7 +64,8 @@ func showTenants(w io.Writer, all []*kvdpb.TenantStatus) {
 		}
 		var members []string
 		for _, member := range s.Seats {
-			members = append(members, map[kvdpb.Seat_State]string{kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-"}[member.State]+output.OneLine(member.HostName))
+			sign := map[kvdpb.Seat_State]string{kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-"}[member.State]
+			members = append(members, sign+output.OneLine(member.HostName))
 		}
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\n", output.OneLine(t.GetName()), t.GetNumber(), output.FormatSize(s.Bytes), quota, s.Revision,
 			output.FormatRate(s.RequestsPerSecond), s.Connections, strings.Join(members, ","), stateWords(s), output.FormatSize(s.MemoryBytes))
@@ -91,7 +92,8 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 			fmt.Fprintln(w, "Access\topen: it admits clients without credentials unless it has its own authentication")
 		}
 		fmt.Fprintf(w, "Limits\t%s\n", FormatLimits(t.GetLimits()))
-		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests per second, %s, %d watches\n", output.FormatSize(s.Bytes), s.Revision, output.FormatRate(s.RequestsPerSecond),
+		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests per second, %s, %d watches\n",
+			output.FormatSize(s.Bytes), s.Revision, output.FormatRate(s.RequestsPerSecond),
 			output.FormatCount(s.Connections, "connection"), s.Watches)
 		fmt.Fprintf(w, "Memory\t%s on the member that holds the most\n", output.FormatSize(s.MemoryBytes))
 		for _, member := range s.Seats {

@@ -1,5 +1,6 @@
-// Package plan decides how the stopped members of an etcd cluster become a kvd cluster, in place. It uses no clock, disk or network. Package adopt carries the decisions out,
-// package files changes the data directory, and package etcddir reads etcd's files.
+// Package plan decides how the stopped members of an etcd cluster become a kvd cluster, in place.
+// It uses no clock, disk or network. Package adopt carries the decisions out, package files changes
+// the data directory, and package etcddir reads etcd's files.
 //
 // Each member repeatedly asks the others for their [Report] and calls [Decide]:
 //

@@ -1,5 +1,7 @@
 // Package archiver writes the continuous backup. One member stores the changes of all shards, at
-// most ten seconds after they happen, in the format of package feature/archive. The package also serves the API through which an operator configures the backup, flushes it, and adds a snapshot to it (admin.go).
+// most ten seconds after they happen, in the format of package feature/archive. The package also
+// serves the API through which an operator configures the backup, flushes it, and adds a snapshot
+// to it (admin.go).
 //
 // # Choosing the writer
 //

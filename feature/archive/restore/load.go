@@ -60,7 +60,7 @@ type loader struct {
 	*job
 	ranges   []*keyRange
 	inFlight *semaphore.Weighted
-	// failed is when the last batch failed, on the clock of package monotime, or 0.
+	// failed is when the last batch failed, on the monotonic clock, or 0.
 	failed atomic.Int64
 	// calls are the batches in flight. ctx ends when one of them fails.
 	calls *errgroup.Group

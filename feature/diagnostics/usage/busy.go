@@ -130,7 +130,7 @@ func client(ctx context.Context) string {
 	return from
 }
 
-// Remote is the address that a request comes from; see package remote.
+// Remote is the address that a request comes from; see package reqctx.
 func Remote(ctx context.Context) string { return reqctx.RemoteAddress(ctx) }
 
 func (s *BusySampler) note(prefix []byte, client, user string, write bool, weight float64) {

@@ -16,8 +16,8 @@
 //
 // # Preflight checks
 //
-// The checks in preflight.go collect the facts that decide whether a migration can succeed, and what
-// it leaves behind. They change nothing in either cluster.
+// The checks in preflight.go collect the facts that decide whether a migration can succeed, and
+// what it leaves behind. They change nothing in either cluster.
 //
 // # Cutover
 //

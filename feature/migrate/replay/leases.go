@@ -116,7 +116,7 @@ func (l *leaseMirror) hold(ctx context.Context, leases []source.Lease) error {
 	return calls.Wait()
 }
 
-// keep sends keep-alives for a lease to the destination, until leaseMirror.Reached revokes the lease.
+// keep sends keep-alives for a lease to the destination, until Reached revokes the lease.
 // The etcd client shares one stream among the keep-alives of all leases.
 func (l *leaseMirror) keep(id int64) error {
 	l.mu.Lock()

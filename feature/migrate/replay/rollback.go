@@ -45,8 +45,8 @@ import (
 // The etcd must have kvd's history up to some revision. It is either the migration's source, whose
 // fence RunRollback lifts, or an etcd restored from a kvd snapshot. No other client may write to
 // it. Proxies avoid it automatically until Turn. Keep other clients away with network rules or
-// authentication. RunRollback detects another client's write by an unexpected revision number, and stops
-// with an error.
+// authentication. RunRollback detects another client's write by an unexpected revision number, and
+// stops with an error.
 //
 // Limitations:
 //
