@@ -157,7 +157,7 @@ func (a *auditor) record(ctx context.Context, method string, caller reqctx.Calle
 	}
 	logging.LogAudit(ctx, a.log, logging.AuditEntry{
 		Action: method[strings.LastIndexByte(method, '.')+1:], Target: line.Target, Result: status.Code(err), Caller: caller, Tenant: line.Tenant,
-		Permission: logging.Permission(req),
+		Permission: logging.DescribePermission(req),
 	})
 }
 

@@ -388,7 +388,7 @@ func authOff(t testing.TB) *auth.Service {
 	return service
 }
 
-// fakeMember is the LimitStore and the Health of a member that has all its data.
+// fakeMember is the Store and the Health of a member that has all its data.
 type fakeMember struct{ shardsErr error }
 
 func (fakeMember) Report() Storage {
@@ -408,7 +408,7 @@ func (noSnapshots) Begin(context.Context) (*backup.Begun, error) {
 }
 
 // withShardAdmin adds the features that make up the ShardAdmin service. Only the methods that
-// package shards and status provide may be called.
+// packages admin and health provide may be called.
 func withShardAdmin(c *Config, status health.ServiceSources, operations admin.ShardOperations) {
 	r := c.Router.(*fakeRouter)
 	c.Features = []feature.Feature{
@@ -417,8 +417,8 @@ func withShardAdmin(c *Config, status health.ServiceSources, operations admin.Sh
 			Alive: func(uint64) bool { return true },
 		}),
 		health.NewService(status),
-		diagnostics.NewService(struct{ diagnostics.Reports }{}, c.Leases, nil, nil),
-		admin.NewLimitService(struct{ admin.LimitStore }{}, nil),
+		diagnostics.NewService(nil, c.Leases, nil, nil),
+		admin.NewLimitService(nil, nil),
 	}
 }
 

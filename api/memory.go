@@ -196,10 +196,10 @@ func (c *unaryCall) decodeBounded(req any) error {
 		return c.decodeKV(kv)
 	}
 	m, ok := req.(proto.Message)
-	if !ok || !protoutil.Expands(m) {
+	if !ok || !protoutil.ExpandsWhenDecoded(m) {
 		return c.decode(req)
 	}
-	var encoded protoutil.Encoded
+	var encoded protoutil.EncodedMessage
 	if err := c.decode(encoded.Target()); err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (c *unaryCall) decodeKV(req *codec.Request) error {
 		if len(req.Raw) < usualTxnBytes/maxExpansion {
 			return true
 		}
-		if more := protoutil.Overhead(req.Raw, req.Message); more > usualTxnBytes {
+		if more := protoutil.DecodingOverhead(req.Raw, req.Message); more > usualTxnBytes {
 			rejected = c.Charge(c.ctx, more, memlimit.ForCall)
 		}
 		return rejected == nil

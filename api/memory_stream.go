@@ -73,10 +73,10 @@ type chargedStream struct {
 func (s *chargedStream) RecvMsg(m any) error {
 	s.request.Set(0)
 	// A message with lists can be much larger in memory, so it is charged before it is decoded.
-	var encoded protoutil.Encoded
+	var encoded protoutil.EncodedMessage
 	target := m
 	request, expands := m.(proto.Message)
-	if expands = expands && protoutil.Expands(request); expands {
+	if expands = expands && protoutil.ExpandsWhenDecoded(request); expands {
 		target = encoded.Target()
 	}
 	if err := s.ServerStream.RecvMsg(target); err != nil {

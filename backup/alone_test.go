@@ -153,7 +153,7 @@ func (s *survivor) stage(id uint64, packed bool) {
 	}
 	for _, key := range [][]byte{keyspace.Min(), userKey("m")} {
 		if packed {
-			part.PackedParticipants = crossshard.AppendPart(part.PackedParticipants, crossshard.Participant{Key: key})
+			part.PackedParticipants = crossshard.AppendParticipant(part.PackedParticipants, crossshard.Participant{Key: key})
 		} else {
 			part.Participants = append(part.Participants, &kvdpb.KeySpan{Start: key})
 		}

@@ -56,7 +56,7 @@ func (s *shardTxns) proto() *kvdpb.SurvivorState {
 		Revision: s.revision, Records: slices.Collect(maps.Values(s.Records)), Commits: encodeCommits(s.commits), ForgottenRevision: s.forgotten,
 	}
 	for _, p := range s.Prepared {
-		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: crossshard.PartSpans(p)}
+		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: crossshard.ParticipantSpans(p)}
 		if p.Staged != nil {
 			brief.Staged = &kvdpb.StagedWrites{FirstRevision: p.Staged.FirstRevision, LastRevision: p.Staged.LastRevision}
 		}
@@ -143,7 +143,7 @@ func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *survivingTxns 
 		}
 		for id, p := range s.Prepared {
 			unstaged := func(part *kvdpb.KeySpan) bool { return x.shardOf(part.GetStart()).Prepared[id] == nil }
-			if p.Staged != nil && !slices.ContainsFunc(crossshard.PartSpans(p), unstaged) {
+			if p.Staged != nil && !slices.ContainsFunc(crossshard.ParticipantSpans(p), unstaged) {
 				x.commits[id] = crossshard.CommitOf(p, p.Staged.LastRevision)
 			}
 		}

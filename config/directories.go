@@ -17,7 +17,7 @@ import (
 // this file refuse that start. They never stop a member whose directory already holds data.
 
 // pathMistakes lists the signs that a path is not what the operator meant.
-var pathMistakes = []textutil.Mistake{
+var pathMistakes = []textutil.NameMistake{
 	{Pattern: regexp.MustCompile(`^~`), Cause: "kvd does not expand ~"},
 	{Pattern: regexp.MustCompile("\\$[A-Za-z_{(]|\\{\\{|`|%[A-Za-z_]+%|(^|/)%[A-Za-z]"), Cause: "kvd does not expand variables"},
 	{Pattern: regexp.MustCompile(`<.*>|\{.*\}|(^|/)(__\w+__|@\w+@)|^(None|null|undefined)$`), Cause: "the name looks like a template that was not filled in"},
@@ -32,7 +32,7 @@ func (c *Config) checkDirectories(wrong *problems) {
 		flag, path string
 		used       func(string) bool
 	}{{"data-dir", c.DataDir, holdsMember}, {"wal-dir", c.WALDir, holdsFiles}} {
-		if cause := textutil.FindMistake(dir.path, pathMistakes); cause != "" && !dir.used(dir.path) {
+		if cause := textutil.FindNameMistake(dir.path, pathMistakes); cause != "" && !dir.used(dir.path) {
 			wrong.about(dir.flag, "name").addf("--%s %q would be a new, empty directory, because %s: write the directory's full path",
 				dir.flag, dir.path, cause)
 		}

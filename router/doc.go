@@ -52,7 +52,7 @@
 //
 // The gateway sends a transaction that may write to one member (txn_group.go): the owner of all its
 // shards, or else the sequencer's member. That member's coordinator commits it in a group with
-// others (txn_group_serve.go and package router/coordinator). A transaction that is too
+// others (txn_group_serve.go and package shard/coordinator). A transaction that is too
 // large for that is latched and evaluated alone (txn_latched.go), and only its effects join a
 // group.
 //

@@ -12,8 +12,8 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/coordinator"
 	"github.com/kvd-io/kvd/router/link"
+	"github.com/kvd-io/kvd/shard/coordinator"
 )
 
 // Router routes requests to shards. It is safe for concurrent use.

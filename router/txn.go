@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/coordinator"
 	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/coordinator"
 	"github.com/kvd-io/kvd/shard/eval"
 )
 

@@ -16,10 +16,10 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/coordinator"
 	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/coordinator"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 

@@ -19,18 +19,21 @@ import (
 	"github.com/kvd-io/kvd/shard/crossshard"
 )
 
-// Backups saves snapshots and writes the continuous backup.
-type Backups struct {
+// This file connects packages backup and feature/archive/archiver with one cluster. It holds only
+// the wiring, and hides replicas that have diverged.
+
+// clusterBackups saves snapshots and writes the continuous backup.
+type clusterBackups struct {
 	*archiver.Backups
 	Saver      *backup.Saver
 	c          *cluster.Cluster
 	quorumLost atomic.Bool
 }
 
-// OpenBackups creates the backup components. It must be called before the cluster starts.
-func OpenBackups(c *cluster.Cluster) (*Backups, error) {
-	b := &Backups{c: c}
-	from := source{Node: c.Placement, Member: c, c: c}
+// openBackups creates the backup components. It must be called before the cluster starts.
+func openBackups(c *cluster.Cluster) (*clusterBackups, error) {
+	b := &clusterBackups{c: c}
+	from := backupSource{Node: c.Placement, Member: c, c: c}
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.ActiveAlarms()) },
@@ -59,10 +62,12 @@ func OpenBackups(c *cluster.Cluster) (*Backups, error) {
 
 // alone reports whether quorum is lost, so that a snapshot has to be made from this member's local
 // replicas only.
-func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0 }
+func (b *clusterBackups) alone() bool {
+	return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0
+}
 
 // Feature returns the API and the background work of the continuous backup.
-func (b *Backups) Feature() feature.Feature {
+func (b *clusterBackups) Feature() feature.Feature {
 	f := archiver.NewService(b.Admin())
 	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
 	if b.Heartbeats != nil {
@@ -71,8 +76,8 @@ func (b *Backups) Feature() feature.Feature {
 	return f
 }
 
-// source implements backup.Cluster and backup.Replicas.
-type source struct {
+// backupSource implements backup.Cluster and backup.Replicas.
+type backupSource struct {
 	*placement.Node
 	crossshard.Member
 	c *cluster.Cluster
@@ -80,28 +85,28 @@ type source struct {
 
 // Replica returns the local replica of a shard. It hides a replica that has diverged, so that its
 // data cannot get into a snapshot.
-func (s source) Replica(id uint64) (*shard.Replica, bool) {
+func (s backupSource) Replica(id uint64) (*shard.Replica, bool) {
 	if s.c.Quarantined(id) {
 		return nil, false
 	}
 	return s.c.Manager.Replica(id)
 }
 
-func (s source) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
+func (s backupSource) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
 	s.c.Router.Resolve(ctx, rev, shards, answer)
 }
 
-func (s source) Conn(member uint64) (grpc.ClientConnInterface, error) { return s.c.Conn(member) }
+func (s backupSource) Conn(member uint64) (grpc.ClientConnInterface, error) { return s.c.Conn(member) }
 
 // LogEnd implements backup.Replicas.
-func (s source) LogEnd(shard, replica, applied uint64) (term, index uint64, _ error) {
+func (s backupSource) LogEnd(shard, replica, applied uint64) (term, index uint64, _ error) {
 	return s.c.Groups.Raft.LogEnd(s.c.Groups.ID(shard), replica, applied)
 }
 
 // Unapplied implements backup.Replicas.
-func (s source) Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error {
+func (s backupSource) Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error {
 	return s.c.Groups.Raft.Unapplied(s.c.Groups.ID(shard), replica, applied, fn)
 }
 
 // Engine implements backup.Replicas.
-func (s source) Engine() *mvcc.Engine { return s.c.Host.Engine }
+func (s backupSource) Engine() *mvcc.Engine { return s.c.Host.Engine }

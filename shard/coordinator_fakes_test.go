@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/shard/coordinator"
 	"github.com/kvd-io/kvd/shard/crossshard"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )

@@ -22,7 +22,7 @@ type writeTrace struct {
 
 // newWriteTrace returns nil for a write that is not traced. All methods accept a nil receiver.
 func newWriteTrace(req *Request) *writeTrace {
-	if !reqctx.Sampled(req.Ctx) {
+	if !reqctx.TraceSampled(req.Ctx) {
 		return nil
 	}
 	return &writeTrace{began: time.Now()}

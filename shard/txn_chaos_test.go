@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/shard/coordinator"
 )
 
 // groupOp is a finished request of a client. A write puts a unique value into all its keys. seen

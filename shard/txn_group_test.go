@@ -17,7 +17,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/coordinator"
+	"github.com/kvd-io/kvd/shard/coordinator"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )

@@ -58,7 +58,7 @@ func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
 // pack replaces the participants of s with a packed list.
 func pack(s *kvdpb.PartStage) {
 	for _, p := range s.Participants {
-		s.PackedParticipants = crossshard.AppendPart(s.PackedParticipants, crossshard.Participant{Key: p.Start})
+		s.PackedParticipants = crossshard.AppendParticipant(s.PackedParticipants, crossshard.Participant{Key: p.Start})
 	}
 	s.Participants = nil
 }

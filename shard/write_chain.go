@@ -431,7 +431,7 @@ func (r *chainReader) advance(chain []*pipeline.Write) {
 	r.Writes, r.Base, r.Attacher = &r.written, &r.stored, &r.stored
 	r.scanLeft = maxChainScanBytes
 	for ; r.seen < len(chain); r.seen++ {
-		r.written.Add(eval.Provisional(r.seen), chain[r.seen].Txn.Effects)
+		r.written.Add(eval.ProvisionalRevision(r.seen), chain[r.seen].Txn.Effects)
 	}
 }
 

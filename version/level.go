@@ -93,6 +93,7 @@ const (
 	// Level11 adds the following:
 	//   - A tenant can be marked as open to clients without credentials.
 	//   - A restored tenant records how far its revision was raised.
+	//   - Members request all sections of each other's reports with one call, Reports.Report.
 	Level11
 
 	// Oldest is the lowest compatibility level at which this build serves. It is the highest level

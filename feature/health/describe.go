@@ -36,7 +36,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 		Level: uint32(g.levels.Level), HeldBack: g.levels.HeldBack, Alarms: v.Alarms, StandbyFor: migrate.SourceName(v), HistoryFrom: historyFrom(v),
 		Tenant: c.cfg.Tenant(),
 	}
-	to := textutil.Cluster(out.Tenant)
+	to := textutil.CommandTarget(out.Tenant)
 	up := map[uint64]bool{}
 	for _, m := range slices.Concat(v.Members, v.Departing) {
 		up[m.Id] = c.cfg.Alive(m.Id) // a removed member serves its replicas until they have moved

@@ -24,7 +24,7 @@ const (
 // findProblems lists the cluster's problems, worst first. It works only from its arguments and
 // sends no requests.
 func findProblems(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdpb.Problem {
-	j := &problemFinder{s: s, k: k, name: name, to: textutil.Cluster(s.Tenant), majority: replication.IsQuorum(s.VotersUp, s.Voters)}
+	j := &problemFinder{s: s, k: k, name: name, to: textutil.CommandTarget(s.Tenant), majority: replication.IsQuorum(s.VotersUp, s.Voters)}
 	j.cluster()
 	j.shards()
 	for _, a := range s.Alarms {
@@ -46,7 +46,7 @@ type problemFinder struct {
 	s        *kvdpb.StatusResponse
 	k        *census
 	name     func(uint64) string
-	to       textutil.Cluster
+	to       textutil.CommandTarget
 	majority bool
 	problems []*kvdpb.Problem
 }

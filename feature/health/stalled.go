@@ -74,7 +74,7 @@ func (h *Health) copyingShards() (all []uint64) {
 	return all
 }
 
-// Copying implements tenantnode.Seat.
+// Copying implements tenant.Member.
 func (h *Health) Copying() bool { return len(h.copyingShards()) > 0 }
 
 // stalledOperations returns a problem for each operation that has made no progress for several
@@ -94,7 +94,7 @@ func (h *Health) stalledOperations(
 		if age < timeutil.StalledAfter || tenantCopies[step.member] || step.waitsFor(v.Map.All(), copying) || len(problems) == maxStalled {
 			continue
 		}
-		problems = append(problems, step.problem(v, textutil.Cluster(status.Tenant), age, h.c.Alive))
+		problems = append(problems, step.problem(v, textutil.CommandTarget(status.Tenant), age, h.c.Alive))
 	}
 	return problems
 }
@@ -109,7 +109,7 @@ func (step pendingStep) waitsFor(all map[uint64]*kvdpb.Descriptor, shards []uint
 	})
 }
 
-func (step pendingStep) problem(v *clusterstate.View, to textutil.Cluster, age time.Duration, alive func(member uint64) bool) *kvdpb.Problem {
+func (step pendingStep) problem(v *clusterstate.View, to textutil.CommandTarget, age time.Duration, alive func(member uint64) bool) *kvdpb.Problem {
 	name := func(member uint64) string { return safety.Name(v, member) }
 	p := &kvdpb.Problem{Kind: kvdpb.Problem_OPERATION_STALLED, MemberId: step.member}
 	if step.member == 0 {

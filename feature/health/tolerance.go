@@ -109,7 +109,7 @@ type layout struct {
 
 // advice returns what the operator should do next to reach the fault tolerance of an etcd cluster
 // of the same size. It ignores members that are down, because those are reported as problems.
-func (l layout) advice(to textutil.Cluster, limits spaceLimits) (advice, command string) {
+func (l layout) advice(to textutil.CommandTarget, limits spaceLimits) (advice, command string) {
 	if l.lostQuorum {
 		return "", "" // no replica can be added until quorum is restored
 	}

@@ -69,7 +69,7 @@ func (r *risk) note(g *safety.Group, zone safety.Members) {
 
 // advice returns what the operator should do next so that the cluster survives the loss of a zone.
 // It never advises removing a member or a replica.
-func (r risk) advice(v *clusterstate.View, to textutil.Cluster, limits spaceLimits) (advice, command string) {
+func (r risk) advice(v *clusterstate.View, to textutil.CommandTarget, limits spaceLimits) (advice, command string) {
 	// takers counts, by zone, the members that can hold replicas. Members without a zone are
 	// counted under "".
 	takers := map[string]int{}

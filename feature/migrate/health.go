@@ -55,7 +55,7 @@ func (h *Health) diverged() bool {
 }
 
 // Problem returns what makes a standby unhealthy, or nil. h may be nil.
-func (h *Health) Problem(cluster textutil.Cluster) *kvdpb.Problem {
+func (h *Health) Problem(cluster textutil.CommandTarget) *kvdpb.Problem {
 	if h == nil {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (h *Health) Problem(cluster textutil.Cluster) *kvdpb.Problem {
 
 // Warning returns a warning if the standby's initial copy of its source has not finished, and
 // otherwise nil. h may be nil.
-func (h *Health) Warning(cluster textutil.Cluster) *kvdpb.Problem {
+func (h *Health) Warning(cluster textutil.CommandTarget) *kvdpb.Problem {
 	if h == nil || !h.copying || h.standby.Incomplete || h.standby.Restore != nil {
 		return nil
 	}

@@ -58,16 +58,16 @@ type intake struct {
 
 	// parts holds the messages that were read ahead. window limits their size, and queued, if not
 	// nil, charges it to the tenant. ended is the stream's error, which is set before parts closes.
-	parts  chan *protoutil.Encoded
+	parts  chan *protoutil.EncodedMessage
 	window *semaphore.Weighted
 	queued *memlimit.Hold
 	ended  error
 }
 
 // openIntake starts to receive from stream. The caller must close the intake.
-func (s *Service) openIntake(stream grpc.ServerStream) *intake {
+func (s *Standby) openIntake(stream grpc.ServerStream) *intake {
 	in := &intake{
-		share: s.trustedMemory(), copies: 1, parts: make(chan *protoutil.Encoded, readAheadParts), window: semaphore.NewWeighted(readAheadBytes),
+		share: s.trustedMemory(), copies: 1, parts: make(chan *protoutil.EncodedMessage, readAheadParts), window: semaphore.NewWeighted(readAheadBytes),
 	}
 	in.ctx, in.cancel = context.WithCancelCause(stream.Context())
 	if s.limited(in.ctx) {
@@ -92,7 +92,7 @@ func (in *intake) close() {
 
 func (in *intake) readAhead(stream grpc.ServerStream) error {
 	for {
-		part := &protoutil.Encoded{}
+		part := &protoutil.EncodedMessage{}
 		if err := stream.RecvMsg(part.Target()); err != nil {
 			return err
 		}

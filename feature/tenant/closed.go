@@ -76,7 +76,7 @@ func openCommand(t *kvdpb.Tenant) string {
 // closedAdvice explains how clients can be admitted to the closed tenant t.
 func closedAdvice(t *kvdpb.Tenant) string {
 	return fmt.Sprintf("give it a --client-ca, or add users and run `%s`. To admit clients without credentials, run",
-		textutil.Cluster(t.Name).Command("auth enable"))
+		textutil.CommandTarget(t.Name).Command("auth enable"))
 }
 
 // closedWarnings reports the closed tenants.

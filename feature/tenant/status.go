@@ -73,7 +73,7 @@ func showCommand(t *kvdpb.Tenant) string {
 // diagnose returns the severity and description of a serving tenant's worst problem. advice is the
 // kvctl command to run next.
 func diagnose(t *kvdpb.Tenant, tenantMembers []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
-	inside := textutil.Cluster(t.Name).Command("status")
+	inside := textutil.CommandTarget(t.Name).Command("status")
 	var weak []string
 	led, noSpace, corrupt, fenced, standby := false, false, false, false, ""
 	for _, s := range tenantMembers {
@@ -101,9 +101,9 @@ func diagnose(t *kvdpb.Tenant, tenantMembers []*kvdpb.SeatStatus) (g severity, t
 		return stopped, "alarm NOSPACE: writes are rejected", inside
 	case backupProblem(tenantMembers) != "":
 		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(tenantMembers)}, weak...), "; ")
-		return failing, trouble, textutil.Cluster(t.Name).Command("backup status")
+		return failing, trouble, textutil.CommandTarget(t.Name).Command("backup status")
 	case standby != "":
-		return failing, strings.Join(append([]string{standby}, weak...), "; "), textutil.Cluster(t.Name).Command("migrate status")
+		return failing, strings.Join(append([]string{standby}, weak...), "; "), textutil.CommandTarget(t.Name).Command("migrate status")
 	case len(weak) > 0:
 		return max(g, degraded), strings.Join(weak, "; "), showCommand(t)
 	}
@@ -318,7 +318,7 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 		p.What += "copying its shards has stopped"
 		p.Advice = "keep all of its hosts running and check their logs; for details, run"
 		if t.State == kvdpb.Tenant_SERVING {
-			p.Command = textutil.Cluster(t.Name).Command("shard list")
+			p.Command = textutil.CommandTarget(t.Name).Command("shard list")
 		}
 	}
 	return p

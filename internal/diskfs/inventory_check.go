@@ -10,11 +10,11 @@ import (
 	"syscall"
 )
 
-// Loss maps the paths of lost files to what happened to them.
-type Loss map[string]string
+// LostFiles maps the paths of lost files to what happened to them.
+type LostFiles map[string]string
 
 // String names the first file and counts the others.
-func (l Loss) String() string {
+func (l LostFiles) String() string {
 	if len(l) == 0 {
 		return "no file was lost"
 	}
@@ -26,7 +26,7 @@ func (l Loss) String() string {
 }
 
 // Only reports whether all lost files have one of the extensions.
-func (l Loss) Only(extensions ...string) bool {
+func (l LostFiles) Only(extensions ...string) bool {
 	for path := range l {
 		if !slices.Contains(extensions, filepath.Ext(path)) {
 			return false
@@ -42,7 +42,7 @@ func IsMissing(err error) bool {
 
 // Check returns the files that are missing, and the open files that were replaced or truncated. It
 // costs one listing per directory and one stat call per open file. Calls must not overlap.
-func (f *Inventory) Check() Loss {
+func (f *Inventory) Check() LostFiles {
 	f.mu.Lock()
 	suspects := maps.Clone(f.files)
 	f.mu.Unlock()
@@ -54,7 +54,7 @@ func (f *Inventory) Check() Loss {
 			}
 		}
 	}
-	loss := Loss{}
+	loss := LostFiles{}
 	for path, e := range suspects {
 		least := max(e.size, e.extent.Load()) // before the Stat, which must see that write
 		switch info, err := f.Stat(path); {
@@ -84,7 +84,7 @@ func inodeOf(info fs.FileInfo) uint64 {
 }
 
 // Closed reports whether none of the lost files is open for writing.
-func (f *Inventory) Closed(loss Loss) bool {
+func (f *Inventory) Closed(loss LostFiles) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for path := range loss {
@@ -97,4 +97,4 @@ func (f *Inventory) Closed(loss Loss) bool {
 
 // Excuse removes lost files from the set of expected files, so that Check no longer reports them.
 // Call it once the database no longer needs these files.
-func (f *Inventory) Excuse(loss Loss) { f.forget(slices.Collect(maps.Keys(loss))...) }
+func (f *Inventory) Excuse(loss LostFiles) { f.forget(slices.Collect(maps.Keys(loss))...) }

@@ -102,5 +102,5 @@ func TestTruncationOfPreallocatedLogIsFoundByFirstCheck(t *testing.T) {
 	require.NoError(t, os.Truncate(path, 0))
 	_, err = log.Write([]byte("a later entry"))
 	require.NoError(t, err)
-	require.Equal(t, Loss{path: "truncated"}, f.Check())
+	require.Equal(t, LostFiles{path: "truncated"}, f.Check())
 }

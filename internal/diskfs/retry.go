@@ -55,10 +55,10 @@ func NewRetrying(fs vfs.FS, r Relief) vfs.FS {
 	}
 }
 
-// Within returns a file system that uses the argument inside for paths in dir, and the argument
+// SplitAtDir returns a file system that uses the argument inside for paths in dir, and the argument
 // outside for all other paths. This is needed because a store's log may be on another disk with its
 // own free space.
-func Within(dir string, inside, outside vfs.FS) vfs.FS {
+func SplitAtDir(dir string, inside, outside vfs.FS) vfs.FS {
 	return &splitFS{FS: outside, inside: inside, dir: dir}
 }
 

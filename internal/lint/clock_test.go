@@ -8,8 +8,8 @@ import (
 
 // wallClockFiles may call UnixNano, because they report or store the time of day.
 var wallClockFiles = []string{
-	"feature/diagnostics/usage/heat_journal.go",
-	"feature/diagnostics/usage/heat_recorder.go",
+	"feature/diagnostics/usage/journal.go",
+	"feature/diagnostics/usage/heat.go",
 	"feature/migrate/proxy/clients.go",
 	"feature/migrate/proxy/proxy.go",
 	"feature/migrate/proxy/turn.go",

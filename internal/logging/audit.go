@@ -58,9 +58,9 @@ func truncated(key, value string) zap.Field { return zap.String(key, fmt.Sprintf
 // maxKeyBytes limits how much of a key a line shows.
 const maxKeyBytes = 256
 
-// Permission describes the permission that a request grants or revokes. It returns an empty string
-// for other requests.
-func Permission(req any) string {
+// DescribePermission describes the permission that a request grants or revokes. It returns an empty
+// string for other requests.
+func DescribePermission(req any) string {
 	switch r := req.(type) {
 	case *pb.AuthRoleGrantPermissionRequest:
 		if r.Perm != nil {

@@ -22,8 +22,8 @@ func TestPermissionNamesItsKeys(t *testing.T) {
 		{long + "k", "z", `range ["` + long + `"..., "z")`},
 	} {
 		key, end := []byte(c.key), []byte(c.end)
-		require.Equal(t, "READ "+c.want, Permission(&pb.AuthRoleGrantPermissionRequest{Perm: &authpb.Permission{Key: key, RangeEnd: end}}))
-		require.Equal(t, c.want, Permission(&pb.AuthRoleRevokePermissionRequest{Key: key, RangeEnd: end}))
+		require.Equal(t, "READ "+c.want, DescribePermission(&pb.AuthRoleGrantPermissionRequest{Perm: &authpb.Permission{Key: key, RangeEnd: end}}))
+		require.Equal(t, c.want, DescribePermission(&pb.AuthRoleRevokePermissionRequest{Key: key, RangeEnd: end}))
 	}
-	require.Empty(t, Permission(&pb.AuthRoleGrantPermissionRequest{}))
+	require.Empty(t, DescribePermission(&pb.AuthRoleGrantPermissionRequest{}))
 }

@@ -17,27 +17,28 @@ const (
 	headerBytes  = 24
 )
 
-// Encoded receives a message of any type without decoding it. Pass its Target to gRPC.
-type Encoded struct{ empty emptypb.Empty }
+// EncodedMessage receives a message of any type without decoding it. Pass its Target to gRPC.
+type EncodedMessage struct{ empty emptypb.Empty }
 
 // Target returns the message to receive into. It keeps all fields as unknown fields.
-func (e *Encoded) Target() proto.Message { return &e.empty }
+func (e *EncodedMessage) Target() proto.Message { return &e.empty }
 
-func (e *Encoded) bytes() []byte { return e.empty.ProtoReflect().GetUnknown() }
+func (e *EncodedMessage) bytes() []byte { return e.empty.ProtoReflect().GetUnknown() }
 
 // Len returns the encoded size.
-func (e *Encoded) Len() int64 { return int64(len(e.bytes())) }
+func (e *EncodedMessage) Len() int64 { return int64(len(e.bytes())) }
 
-// Overhead calls the function Overhead for this message.
-func (e *Encoded) Overhead(m proto.Message) int64 { return Overhead(e.bytes(), m) }
+// Overhead calls the function DecodingOverhead for this message.
+func (e *EncodedMessage) Overhead(m proto.Message) int64 { return DecodingOverhead(e.bytes(), m) }
 
-// Overhead returns how much more memory than len(encoded) a message takes if it is decoded into m.
-func Overhead(encoded []byte, m proto.Message) int64 {
+// DecodingOverhead returns how much more memory than len(encoded) a message takes if it is decoded
+// into m.
+func DecodingOverhead(encoded []byte, m proto.Message) int64 {
 	return overhead(encoded, m.ProtoReflect().Descriptor(), 0)
 }
 
 // Decode decodes the message into m. Its error has the code that gRPC uses for a malformed request.
-func (e *Encoded) Decode(m proto.Message) error {
+func (e *EncodedMessage) Decode(m proto.Message) error {
 	if err := proto.Unmarshal(e.bytes(), m); err != nil {
 		return status.Errorf(codes.Internal, "kvd: cannot decode the request: %v", err)
 	}
@@ -78,9 +79,9 @@ func overhead(b []byte, d protoreflect.MessageDescriptor, depth int) (total int6
 	return total
 }
 
-// Expands reports whether m's type has fields that are messages or lists. Without them, the
-// decoded size is close to the encoded size.
-func Expands(m proto.Message) bool {
+// ExpandsWhenDecoded reports whether m's type has fields that are messages or lists. Without them,
+// the decoded size is close to the encoded size.
+func ExpandsWhenDecoded(m proto.Message) bool {
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if f := fields.Get(i); f.IsList() || f.Message() != nil {

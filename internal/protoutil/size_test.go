@@ -23,15 +23,15 @@ func TestOverheadCoversTheElementsOfNestedLists(t *testing.T) {
 	} {
 		b, err := proto.Marshal(m)
 		require.NoError(t, err)
-		var e Encoded
+		var e EncodedMessage
 		require.NoError(t, proto.Unmarshal(b, e.Target()))
 		require.EqualValues(t, len(b), e.Len())
 		decoded := m.ProtoReflect().New().Interface()
-		require.True(t, Expands(decoded))
+		require.True(t, ExpandsWhenDecoded(decoded))
 		require.GreaterOrEqual(t, e.Overhead(decoded), int64(n*each))
 		require.Less(t, e.Overhead(decoded), int64(2*n*each))
 		require.NoError(t, e.Decode(decoded))
 		require.True(t, proto.Equal(m, decoded))
 	}
-	require.False(t, Expands(&kvdpb.StandbyLease{}))
+	require.False(t, ExpandsWhenDecoded(&kvdpb.StandbyLease{}))
 }

@@ -24,12 +24,12 @@ func EnableTracing(t trace.Tracer) {
 // TracingEnabled reports whether tracing is enabled.
 func TracingEnabled() bool { return currentTracer.Load() != nil }
 
-// Sampled reports whether tracing is enabled and the request is sampled.
-func Sampled(ctx context.Context) bool {
+// TraceSampled reports whether tracing is enabled and the request is sampled.
+func TraceSampled(ctx context.Context) bool {
 	return currentTracer.Load() != nil && trace.SpanContextFromContext(ctx).IsSampled()
 }
 
-// StartSpan begins a span. Call it only for a request that is Sampled.
+// StartSpan begins a span. Call it only for a request that is TraceSampled.
 func StartSpan(ctx context.Context, name string, attributes ...attribute.KeyValue) (context.Context, trace.Span) {
 	t := currentTracer.Load()
 	if t == nil {

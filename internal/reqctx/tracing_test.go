@@ -16,7 +16,7 @@ func TestDisabledTracingDoesNotAllocate(t *testing.T) {
 	EnableTracing(nil)
 	ctx := context.WithValue(context.Background(), testing.TB(t), 1)
 	require.Zero(t, testing.AllocsPerRun(100, func() {
-		if Sampled(ctx) {
+		if TraceSampled(ctx) {
 			t.Fatal("sampled although tracing is off")
 		}
 	}))
@@ -30,15 +30,15 @@ func TestSpansOfForwardedRequestShareOneTrace(t *testing.T) {
 	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(recorder))
 	EnableTracing(provider.Tracer("test"))
 	defer EnableTracing(nil)
-	require.False(t, Sampled(context.Background()), "a request without a span of its call")
+	require.False(t, TraceSampled(context.Background()), "a request without a span of its call")
 	ctx, root := provider.Tracer("test").Start(context.Background(), "call")
-	require.True(t, Sampled(ctx))
+	require.True(t, TraceSampled(ctx))
 	ctx, forward := StartSpan(ctx, "router.forward")
 	b := AppendParentSpan(nil, ctx)
 	require.Len(t, b, ParentSpanBytes)
 
 	there := WithParentSpan(context.Background(), b)
-	require.True(t, Sampled(there))
+	require.True(t, TraceSampled(there))
 	began := time.Now()
 	RecordPastSpan(there, "shard.evaluate", began, began.Add(time.Millisecond))
 	RecordPastSpan(there, "never", time.Time{}, began)
@@ -54,6 +54,6 @@ func TestSpansOfForwardedRequestShareOneTrace(t *testing.T) {
 	for _, s := range spans {
 		require.Equal(t, root.SpanContext().TraceID(), s.SpanContext().TraceID())
 	}
-	require.False(t, Sampled(WithParentSpan(context.Background(), make([]byte, ParentSpanBytes))), "no valid span")
+	require.False(t, TraceSampled(WithParentSpan(context.Background(), make([]byte, ParentSpanBytes))), "no valid span")
 	require.False(t, trace.SpanContextFromContext(WithParentSpan(context.Background(), b[:5])).IsValid())
 }

@@ -2,8 +2,8 @@
 // read.
 //
 //   - [ParseSize] parses sizes such as 2GiB or 1.5 MB, and rejects ambiguous ones.
-//   - [UTF8Reader] accepts the encodings that text editors produce. [YAMLMistake] and [FindMistake]
-//     name the mistakes that come from copying and pasting.
+//   - [UTF8Reader] accepts the encodings that text editors produce. [YAMLMistake] and
+//     [FindNameMistake] name the mistakes that come from copying and pasting.
 //   - [OneLine] escapes users' text, so that it can neither break a line nor control a terminal.
-//   - [Cluster] builds the commands that kvd and kvctl suggest.
+//   - [CommandTarget] builds the commands that kvd and kvctl suggest.
 package textutil

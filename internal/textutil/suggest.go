@@ -6,18 +6,18 @@ import "fmt"
 // response to a MemberList request.
 const TenantHeader = "kvd-tenant"
 
-// Cluster is the cluster that a command is meant for: the name of a tenant, or HostCluster. A
+// CommandTarget is the cluster that a command is meant for: the name of a tenant, or HostCluster. A
 // tenant's name is a DNS label, so it needs no quoting.
 //
 // An operator's shell usually points at the host cluster. A command that is suggested for a tenant
 // must therefore name the tenant, or pasting it would change the host cluster.
-type Cluster string
+type CommandTarget string
 
 // HostCluster is the host cluster, or a cluster without tenants.
-const HostCluster Cluster = ""
+const HostCluster CommandTarget = ""
 
 // Command returns one kvctl command for the cluster. The caller quotes the arguments for a shell.
-func (c Cluster) Command(format string, args ...any) string {
+func (c CommandTarget) Command(format string, args ...any) string {
 	program := "kvctl "
 	if c != HostCluster {
 		program += "--tenant " + string(c) + " "

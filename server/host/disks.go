@@ -38,7 +38,7 @@ type Disks struct {
 	// detach unregisters the callback that calls stopWaiting when the startup context is canceled.
 	detach    func() bool
 	LastWrite LastWrite
-	// Health tracks the write latency of the Raft log. Package monitor supplies the samples.
+	// Health tracks the write latency of the Raft log. The host monitor supplies the samples.
 	Health fitness.Disk
 }
 
@@ -146,7 +146,7 @@ func (d *Disks) logFS(files *descriptors.Budget) logstore.FS {
 	if d.wal == "" {
 		return d.storeFS(files)
 	}
-	return diskfs.Within(d.wal, scarceFS(nil, d.ballasts[1], files), d.storeFS(files))
+	return diskfs.SplitAtDir(d.wal, scarceFS(nil, d.ballasts[1], files), d.storeFS(files))
 }
 
 // scarceFS wraps fs, or the operating system's file system if fs is nil.

@@ -51,7 +51,7 @@ func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 		w.paths = append(w.paths, filepath.Join(cfg.Dir, "tie"), filepath.Join(cfg.WALDir, "log", "tie"))
 	}
 	// Make the paths absolute. Package multiraft opens the Raft log by its absolute path, and
-	// package inventory compares paths as strings.
+	// package diskfs compares paths as strings.
 	for i := range dirs {
 		if dirs[i], err = filepath.Abs(dirs[i]); err != nil {
 			return nil, err
@@ -103,7 +103,7 @@ func (w *fileWatch) check() error {
 		"exclude --data-dir and --wal-dir from log cleanup and rotation, then start the member again", loss)
 }
 
-func lossError(loss diskfs.Loss) error {
+func lossError(loss diskfs.LostFiles) error {
 	return fmt.Errorf("%w: %s while the member was running", multiraft.ErrLogLost, loss)
 }
 
@@ -112,7 +112,7 @@ func lossError(loss diskfs.Loss) error {
 // advise replacing the member, which is wrong if the directory was only moved.
 func (h *Host) lostDirectory() error {
 	if _, err := os.Stat(h.Dir.Join(identityFile)); diskfs.IsMissing(err) && h.Dir.Identity() != nil {
-		return lossError(diskfs.Loss{h.Dir.Join(identityFile): "deleted or moved"})
+		return lossError(diskfs.LostFiles{h.Dir.Join(identityFile): "deleted or moved"})
 	}
 	return nil
 }

@@ -22,8 +22,8 @@ import (
 //
 //  1. Both forms hold the same participants in the same order, so the protocol does not depend on
 //     the form. A message has only one form. Code that reads a list must use these functions.
-//  2. An owner logs a packed list only if [ContainsPart] has accepted the list. So all replicas can
-//     read every stored list to its end.
+//  2. An owner logs a packed list only if [ContainsParticipant] has accepted the list. So all
+//     replicas can read every stored list to its end.
 
 // Participant is one shard of a commit group.
 type Participant struct {
@@ -40,8 +40,8 @@ type PartListMessage interface {
 	GetPackedParticipants() []byte
 }
 
-// AppendPart adds a participant to a packed list.
-func AppendPart(packed []byte, p Participant) []byte {
+// AppendParticipant adds a participant to a packed list.
+func AppendParticipant(packed []byte, p Participant) []byte {
 	packed = append(binary.AppendUvarint(packed, uint64(len(p.Key))), p.Key...)
 	return binary.AppendUvarint(binary.AppendUvarint(packed, p.Generation), p.Epoch)
 }
@@ -78,9 +78,9 @@ func walkLogged(packed []byte, fn func(Participant)) {
 	invariants.Assert(ok, "partlist: a logged list of participants is malformed")
 }
 
-// ContainsPart reports whether the list of m is well formed, and has a participant with the given
-// first key.
-func ContainsPart(m PartListMessage, key []byte) bool {
+// ContainsParticipant reports whether the list of m is well formed, and has a participant with the
+// given first key.
+func ContainsParticipant(m PartListMessage, key []byte) bool {
 	spans := m.GetParticipants()
 	if len(spans) > 0 {
 		return len(m.GetPackedParticipants()) == 0 &&
@@ -90,15 +90,16 @@ func ContainsPart(m PartListMessage, key []byte) bool {
 	return walk(m.GetPackedParticipants(), func(p Participant) { found = found || bytes.Equal(p.Key, key) }) && found
 }
 
-// CountParts returns the number of participants of m.
-func CountParts(m PartListMessage) int {
+// CountParticipants returns the number of participants of m.
+func CountParticipants(m PartListMessage) int {
 	n := len(m.GetParticipants())
 	walkLogged(m.GetPackedParticipants(), func(Participant) { n++ })
 	return n
 }
 
-// PartSpans returns one span for each participant of m. The caller must not modify the result.
-func PartSpans(m PartListMessage) []*kvdpb.KeySpan {
+// ParticipantSpans returns one span for each participant of m. The caller must not modify the
+// result.
+func ParticipantSpans(m PartListMessage) []*kvdpb.KeySpan {
 	spans := slices.Clip(m.GetParticipants())
 	walkLogged(m.GetPackedParticipants(), func(p Participant) {
 		spans = append(spans, &kvdpb.KeySpan{Start: p.Key, End: slices.Concat(p.Key, []byte{0})})
@@ -106,8 +107,8 @@ func PartSpans(m PartListMessage) []*kvdpb.KeySpan {
 	return spans
 }
 
-// ListOfPart returns the participants of the commit group that a staged part belongs to.
-func ListOfPart(part *kvdpb.Prepared) (all []Participant) {
+// ParticipantsOf returns the participants of the commit group that a staged part belongs to.
+func ParticipantsOf(part *kvdpb.Prepared) (all []Participant) {
 	for i, span := range part.Participants {
 		p := Participant{Key: span.GetStart()}
 		if s := part.Staged; i < len(s.GetGenerations()) && i < len(s.GetEpochs()) {

@@ -21,7 +21,8 @@
 //
 // An [OverlayReader] lets a request see writes that are ordered before it, but are not in the store
 // yet. Competing writes use it to share a commit. Writes that have no revisions yet get
-// placeholders ([Provisional]), which are replaced once the revisions are assigned ([Assigned]).
+// placeholders ([ProvisionalRevision]), which are replaced once the revisions are assigned
+// ([AssignedRevisions]).
 //
 // The semantics follow etcd's documentation of etcdserverpb.KV and the behavior of etcd v3.7
 // (package etcdserver/txn).

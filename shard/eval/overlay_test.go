@@ -163,7 +163,7 @@ func drawTxn(t *rapid.T) *pb.TxnRequest {
 func TestPlaceholdersGiveSameResultsAsRealRevisions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base, writes := drawBase(t), &OverlayWrites{}
-		serial, assigned := maps.Clone(base), Assigned{First: baseRevision + oneOf[int64](t, "gap", 1, 2)}
+		serial, assigned := maps.Clone(base), AssignedRevisions{First: baseRevision + oneOf[int64](t, "gap", 1, 2)}
 		var wants, gots []*Result
 		for range 20 {
 			txn := drawTxn(t)
@@ -177,7 +177,7 @@ func TestPlaceholdersGiveSameResultsAsRealRevisions(t *testing.T) {
 			wants, gots = append(wants, want), append(gots, got)
 			if len(want.Effects) > 0 {
 				serial.apply(assigned.First+int64(assigned.Count), want.Effects)
-				writes.Add(Provisional(assigned.Count), got.Effects)
+				writes.Add(ProvisionalRevision(assigned.Count), got.Effects)
 				assigned.Count++
 			}
 		}

@@ -12,9 +12,9 @@ import (
 // firstProvisional is above every revision that a sequencer can assign.
 const firstProvisional = math.MaxInt64 - 1<<32
 
-// Provisional returns a placeholder for the revision of the i-th write of a commit. Like real
-// revisions, the placeholders ascend and are above all applied revisions.
-func Provisional(i int) int64 { return firstProvisional + int64(i) }
+// ProvisionalRevision returns a placeholder for the revision of the i-th write of a commit. Like
+// real revisions, the placeholders ascend and are above all applied revisions.
+func ProvisionalRevision(i int) int64 { return firstProvisional + int64(i) }
 
 // RevisionBound returns the highest revision that the transaction's compares and filters refer to.
 // They treat all higher revisions alike. So once the cluster has reached that revision, the
@@ -41,20 +41,21 @@ func RevisionBound(txn *pb.TxnRequest) (bound int64) {
 	return bound
 }
 
-// Assigned describes the consecutive revisions of a commit, and replaces their placeholders.
-type Assigned struct {
+// AssignedRevisions describes the consecutive revisions of a commit, and replaces their
+// placeholders.
+type AssignedRevisions struct {
 	First int64
 	Count int
 }
 
-func (a Assigned) resolve(revision *int64) {
-	if *revision >= firstProvisional && *revision < Provisional(a.Count) {
+func (a AssignedRevisions) resolve(revision *int64) {
+	if *revision >= firstProvisional && *revision < ProvisionalRevision(a.Count) {
 		*revision = a.First + (*revision - firstProvisional)
 	}
 }
 
 // ResolveEffects replaces the placeholders in effects.
-func (a Assigned) ResolveEffects(effects []mvcc.Effect) {
+func (a AssignedRevisions) ResolveEffects(effects []mvcc.Effect) {
 	for i := range effects {
 		e := &effects[i]
 		a.resolve(&e.Create)
@@ -65,13 +66,13 @@ func (a Assigned) ResolveEffects(effects []mvcc.Effect) {
 }
 
 // ResolveResponse replaces the placeholders in a response.
-func (a Assigned) ResolveResponse(r *Result) {
+func (a AssignedRevisions) ResolveResponse(r *Result) {
 	a.resolveKeys(r.Put.GetPrevKv())
 	a.resolveKeys(r.Delete.GetPrevKvs()...)
 	a.resolveTxn(r.Txn)
 }
 
-func (a Assigned) resolveTxn(txn *pb.TxnResponse) {
+func (a AssignedRevisions) resolveTxn(txn *pb.TxnResponse) {
 	for _, op := range txn.GetResponses() {
 		a.resolveKeys(op.GetResponsePut().GetPrevKv())
 		a.resolveKeys(op.GetResponseDeleteRange().GetPrevKvs()...)
@@ -80,7 +81,7 @@ func (a Assigned) resolveTxn(txn *pb.TxnResponse) {
 	}
 }
 
-func (a Assigned) resolveKeys(kvs ...*mvccpb.KeyValue) {
+func (a AssignedRevisions) resolveKeys(kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv != nil {
 			a.resolve(&kv.CreateRevision)

@@ -3,8 +3,8 @@ package pipeline
 import "github.com/kvd-io/kvd/shard/eval"
 
 // Assigned returns the revisions of the writes in w.Chain.
-func (w *Write) Assigned() eval.Assigned {
-	return eval.Assigned{First: w.Txn.Revision, Count: len(w.Chain)}
+func (w *Write) Assigned() eval.AssignedRevisions {
+	return eval.AssignedRevisions{First: w.Txn.Revision, Count: len(w.Chain)}
 }
 
 // revisions returns how many revisions the write needs.

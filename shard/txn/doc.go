@@ -1,5 +1,5 @@
 // Package txn is a shard owner's side of cross-shard transactions. Package
-// router/coordinator describes the protocol, the parallel commit. Package shard applies the
+// shard/coordinator describes the protocol, the parallel commit. Package shard applies the
 // log entries that this package proposes.
 //
 // A [Table] lasts for one epoch. It holds the parts, which are the latches and writes of a

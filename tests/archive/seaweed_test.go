@@ -105,5 +105,6 @@ func (w *seaweed) stop() {
 
 // place returns the backup target for a prefix in the test bucket.
 func (w *seaweed) place(prefix string) backuptarget.Target {
-	return backuptarget.Target{Bucket: bucketName, Prefix: prefix, Region: region, Endpoint: (&url.URL{Scheme: "http", Host: "127.0.0.1:" + w.ports[0]}).String()}
+	endpoint := url.URL{Scheme: "http", Host: "127.0.0.1:" + w.ports[0]}
+	return backuptarget.Target{Bucket: bucketName, Prefix: prefix, Region: region, Endpoint: endpoint.String()}
 }

@@ -98,7 +98,8 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	}
 	syncing, stop := context.WithCancel(ctx)
 	defer stop()
-	require.ErrorIs(t, replay.RunRollback(syncing, replay.RollbackConfig{From: to, To: connect(t, follower), OnProgress: func(replay.RollbackProgress) { stop() }}), context.Canceled)
+	rollback := replay.RollbackConfig{From: to, To: connect(t, follower), OnProgress: func(replay.RollbackProgress) { stop() }}
+	require.ErrorIs(t, replay.RunRollback(syncing, rollback), context.Canceled)
 	require.Greater(t, must(from.Status(ctx, follower)).RaftTerm, before.RaftTerm)
 	rehearsalChangesNothing()
 
@@ -137,7 +138,8 @@ func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
 	require.Contains(t, m.status().Next, "--force")
 	syncing, stop := context.WithCancel(ctx)
 	defer stop()
-	require.ErrorIs(t, replay.RunRollback(syncing, replay.RollbackConfig{From: kvd, To: etcd, Force: true, OnProgress: func(replay.RollbackProgress) { stop() }}), context.Canceled)
+	rollback := replay.RollbackConfig{From: kvd, To: etcd, Force: true, OnProgress: func(replay.RollbackProgress) { stop() }}
+	require.ErrorIs(t, replay.RunRollback(syncing, rollback), context.Canceled)
 	require.Error(t, must(fence.ReadReservation(ctx, etcd)).Check(1))
 
 	killed := fence.Owner{Claim: alarmid.Rollback.Claim(first.ClusterId, 1)}

@@ -165,7 +165,9 @@ func takesPlace(t *testing.T) {
 	require.NoError(t, err)
 	end := turned.Revision
 	t.Logf("switched at revision %d in %v, with a pause of %v", end, time.Since(began).Round(time.Millisecond), turned.Pause.Round(time.Millisecond))
-	require.Equal(t, []migrateclient.Step{migrateclient.Approaching, migrateclient.Comparing, migrateclient.Stopping, migrateclient.Finishing, migrateclient.Opening}, steps)
+	require.Equal(t, []migrateclient.Step{
+		migrateclient.Approaching, migrateclient.Comparing, migrateclient.Stopping, migrateclient.Finishing, migrateclient.Opening,
+	}, steps)
 	require.ErrorIs(t, <-third.ended, migrateclient.ErrTakenOver)
 	third.ended <- nil
 	require.Positive(t, stop())

@@ -198,7 +198,10 @@ func (x *migration) cutOver(interrupt bool) bool {
 	aim := pick(x.rng, []struct {
 		step  migrateclient.Step
 		calls int
-	}{{"", 45}, {migrateclient.Stopping, 3}, {migrateclient.Stopping, 7}, {migrateclient.Finishing, 30}, {migrateclient.Finishing, 30}, {migrateclient.Opening, 1}})
+	}{
+		{"", 45}, {migrateclient.Stopping, 3}, {migrateclient.Stopping, 7},
+		{migrateclient.Finishing, 30}, {migrateclient.Finishing, 30}, {migrateclient.Opening, 1},
+	})
 	c := x.run(x.dest, "switch", x.newInterruption(interrupt, aim.step, aim.calls), migrateSwitch)
 	x.await(c, nil)
 	if c.err != nil {

@@ -173,7 +173,7 @@ func commonPrefix(r *kvdpb.RecoveredRange) (prefix string, ok bool) {
 	return string(start), ok
 }
 
-func describeResult(p *kvdpb.RecoveryPlan, cluster textutil.Cluster) string {
+func describeResult(p *kvdpb.RecoveryPlan, cluster textutil.CommandTarget) string {
 	if p.Clusters[0].AbandonsStandby {
 		return fmt.Sprintf("\nRecovered from the loss of %s.\n%s", names(p.Lost), standbyWarning)
 	}

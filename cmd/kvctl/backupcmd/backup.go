@@ -73,7 +73,7 @@ type backupStatus struct {
 	Paused bool `json:"paused,omitempty"`
 	// cluster identifies the queried cluster (the host cluster or a tenant) in the commands that
 	// the output suggests.
-	cluster textutil.Cluster
+	cluster textutil.CommandTarget
 	// Included is true if this status describes a tenant's part of the host cluster's backup. A
 	// tenant can also have its own backup in addition. In that case, this status describes the
 	// tenant's own backup, and AlsoIncluded describes its part of the host cluster's backup.

@@ -84,9 +84,9 @@ func HasTarget(cmd *cobra.Command) bool { return scopeOf(cmd) != noScope }
 func CommandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), Name+" ") }
 
 // SelectedCluster returns the selected tenant, or textutil.HostCluster if there is none.
-func SelectedCluster(cmd *cobra.Command) textutil.Cluster {
+func SelectedCluster(cmd *cobra.Command) textutil.CommandTarget {
 	if flag := cmd.Flag(TenantFlag); flag != nil {
-		return textutil.Cluster(flag.Value.String())
+		return textutil.CommandTarget(flag.Value.String())
 	}
 	return textutil.HostCluster
 }
@@ -288,7 +288,7 @@ func checkUnusedTenant(cmd *cobra.Command, tenant tenantChoice) error {
 	case tenant.name == "":
 	case name == "cert add-user":
 		return errHostOnly(cmd, tenant, "would grant access to the host cluster's keys (for the tenant, use kvctl cert add-tenant and "+
-			textutil.Cluster(tenant.name).Command("auth apply")+")")
+			textutil.CommandTarget(tenant.name).Command("auth apply")+")")
 	case name == "snapshot restore":
 		return errHostOnly(cmd, tenant, "writes the data directory of a whole member (for the tenant, use "+textutil.HostCluster.Command("tenant restore")+")")
 	case strings.HasPrefix(name, "adopt"):
@@ -363,7 +363,7 @@ func suggestContextOnTLSFailure(cmd *cobra.Command) {
 	if !given || anyGiven(cmd, ContextFlag) {
 		return
 	}
-	endpoints := SplitEndpoints(list)
+	endpoints := splitEndpoints(list)
 	file, err := LoadContexts(cmd)
 	if err != nil || len(file.Contexts) == 0 {
 		return

@@ -20,8 +20,8 @@ import (
 // scheduler decisions together get half as many lines. With -w json, nothing is omitted.
 const maxShown = 12
 
-// ShowStatus prints a one-screen summary of the cluster status, with problems first.
-func ShowStatus(w io.Writer, s *kvdpb.StatusResponse) error {
+// showStatus prints a one-screen summary of the cluster status, with problems first.
+func showStatus(w io.Writer, s *kvdpb.StatusResponse) error {
 	var out strings.Builder
 	if len(s.Problems) == 0 {
 		out.WriteString("The cluster is well.\n\n")
@@ -104,7 +104,7 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	}
 	if s.StandbyFor != "" {
 		fmt.Fprintf(w, "\nStandby\tof %s, which accepts the writes; see %s", output.OneLine(s.StandbyFor),
-			output.OneLine(textutil.Cluster(s.Tenant).Command("migrate status")))
+			output.OneLine(textutil.CommandTarget(s.Tenant).Command("migrate status")))
 	}
 	if from := s.HistoryFrom; from != nil {
 		fmt.Fprintf(w, "\nHistory\tfrom revision %d", from.Revision)

@@ -146,7 +146,7 @@ func (c *prefixChange) count(e *clientv3.Event) {
 	}
 }
 
-func (h *prefixHistory) show(w io.Writer, cluster textutil.Cluster, prefix []byte) error {
+func (h *prefixHistory) show(w io.Writer, cluster textutil.CommandTarget, prefix []byte) error {
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "TIME\tREVISION\tCREATED\tCHANGED\tDELETED\tWHO\tFROM\tFIRST KEY")
 	for _, c := range h.Changes {

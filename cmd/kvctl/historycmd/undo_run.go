@@ -66,7 +66,7 @@ type undoRun struct {
 	inContext string
 	// cluster identifies the cluster of the undo (the host cluster or a tenant) in the commands
 	// that the output suggests.
-	cluster textutil.Cluster
+	cluster textutil.CommandTarget
 }
 
 // asks reports whether the command can prompt a user for confirmation.

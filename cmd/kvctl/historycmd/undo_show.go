@@ -230,7 +230,7 @@ func showSkipped(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 
 // showWritten prints the result of an undo and how to revert it. The parameter left is the number
 // of keys that the undo skipped.
-func showWritten(w io.Writer, cluster textutil.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress, left int) error {
+func showWritten(w io.Writer, cluster textutil.CommandTarget, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress, left int) error {
 	var out strings.Builder
 	if left > maxSkippedShown {
 		fmt.Fprintf(&out, "  and %d more\n", left-maxSkippedShown)
@@ -251,7 +251,7 @@ func showWritten(w io.Writer, cluster textutil.Cluster, req *kvdpb.UndoRequest, 
 }
 
 // revertCommand returns the command that reverts exactly the writes of this undo.
-func revertCommand(cluster textutil.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
+func revertCommand(cluster textutil.CommandTarget, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
 	return undoLine(cluster, &kvdpb.UndoRequest{
 		Prefix: req.Prefix, Key: req.Key, RangeStart: req.RangeStart, RangeEnd: req.RangeEnd,
 		To: p.First - 1, Until: p.Last, Namespace: req.Namespace, WithLeased: req.WithLeased,
@@ -261,7 +261,7 @@ func revertCommand(cluster textutil.Cluster, req *kvdpb.UndoRequest, p *kvdpb.Un
 
 // undoLine returns the `kvctl undo` command line that performs req. The parameter further holds
 // additional flags for that command line.
-func undoLine(cluster textutil.Cluster, req *kvdpb.UndoRequest, further string) string {
+func undoLine(cluster textutil.CommandTarget, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
 	word := func(key []byte) string { return output.ShellWord(output.FormatKey(key)) }
 	keys := []string{"''"}

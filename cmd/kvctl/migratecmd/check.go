@@ -102,7 +102,7 @@ type movePlan struct {
 	// Access is set if only the destination has authentication enabled.
 	Access *migrateclient.Access `json:"access,omitempty"`
 
-	cluster textutil.Cluster
+	cluster textutil.CommandTarget
 	from    otherSide
 }
 

@@ -37,7 +37,7 @@ type move struct {
 	source, to *clientv3.Client
 	// cluster identifies the destination (the host cluster or a tenant) in the commands that the
 	// output suggests.
-	cluster textutil.Cluster
+	cluster textutil.CommandTarget
 	// now is the destination's standby status at the start of the command.
 	now *kvdpb.StandbyStatus
 }

@@ -103,7 +103,7 @@ type moveStatus struct {
 	// SourceForeign is set if another migration has fenced or reserved the source.
 	SourceForeign bool `json:"source_foreign"`
 
-	cluster textutil.Cluster
+	cluster textutil.CommandTarget
 	from    otherSide
 	// foreign explains SourceForeign. unclaimed means that the source's fence names no owner.
 	foreign   error
@@ -166,7 +166,7 @@ const (
 
 // moveStatusOf builds the migration status from the destination's report alone, without querying
 // the source.
-func moveStatusOf(now *kvdpb.StandbyStatus, cluster textutil.Cluster) *moveStatus {
+func moveStatusOf(now *kvdpb.StandbyStatus, cluster textutil.CommandTarget) *moveStatus {
 	ago := func(at int64) float64 { return max(time.Duration(now.NowMs-at)*time.Millisecond, 0).Seconds() }
 	s := &moveStatus{Phase: phaseNone, SourceRevision: -1, Behind: -1, FedAgo: -1, cluster: cluster}
 	s.Next = cluster.Command("migrate check --from <URLs>")

@@ -21,7 +21,7 @@ import (
 type Rebuild struct {
 	Fleet tenantclient.Fleet
 	// Name identifies the cluster in the commands that messages suggest.
-	Name textutil.Cluster
+	Name textutil.CommandTarget
 	// Open opens the backup to restore from. own is the ID of the backup that the cluster is
 	// currently writing, or 0 if there is none.
 	Open func(own uint64) (*Backup, error)

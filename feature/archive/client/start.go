@@ -26,7 +26,7 @@ const (
 // Start starts or reconfigures the continuous backup, and waits until the members write it. If they
 // cannot write to a new target, Start switches back to the previous backup, if there was one. name
 // identifies the cluster in the commands that messages suggest.
-func Start(ctx context.Context, f tenantclient.Fleet, name textutil.Cluster, req *kvdpb.BackupChangeRequest, say Printer) error {
+func Start(ctx context.Context, f tenantclient.Fleet, name textutil.CommandTarget, req *kvdpb.BackupChangeRequest, say Printer) error {
 	old, err := stateOf(ctx, f, "")
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func changeBackup(ctx context.Context, f tenantclient.Fleet, tenant string, req 
 type notWorking struct{ error }
 
 // awaitBackup waits until the backup has stored its first snapshot, or reports why it cannot.
-func awaitBackup(ctx context.Context, f tenantclient.Fleet, name textutil.Cluster, where string, say Printer) error {
+func awaitBackup(ctx context.Context, f tenantclient.Fleet, name textutil.CommandTarget, where string, say Printer) error {
 	until := time.Now().Add(startTimeout)
 	for failures := 0; ; {
 		s, err := stateOf(ctx, f, "")

@@ -18,6 +18,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// The sampler finds the key prefixes and clients that put the most load on a member.
+//
+// It samples the KV requests that clients send to this member, and inspects all of them while
+// traffic is low. Memory and CPU cost are bounded: a request that is not sampled costs one random
+// number, and at most a few hundred requests per second are sampled.
+//
+// It must never store a value, or any part of a key beyond its prefix.
+
 const (
 	// tickEvery is how often rates are computed.
 	tickEvery = 2 * time.Second
@@ -122,7 +130,7 @@ func client(ctx context.Context) string {
 	return from
 }
 
-// Remote is the address that a request comes from; see package remote.
+// Remote is the address that a request comes from; see package reqctx.
 func Remote(ctx context.Context) string { return reqctx.RemoteAddress(ctx) }
 
 func (s *BusySampler) note(prefix []byte, client, user string, write bool, weight float64) {

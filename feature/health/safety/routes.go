@@ -163,7 +163,7 @@ func (p *Picture) describeRoutes(failed []*kvdpb.FailedRoute) string {
 
 // Faults lists the hung disks and the failed routes that the members have found. to is the cluster
 // that the suggested commands address.
-func (p *Picture) Faults(to textutil.Cluster) (all []*kvdpb.Problem) {
+func (p *Picture) Faults(to textutil.CommandTarget) (all []*kvdpb.Problem) {
 	members := slices.Sorted(maps.Keys(p.reports))
 	someWorks := slices.ContainsFunc(members, func(id uint64) bool { return p.reports[id].reachesAll() })
 	for _, id := range members {

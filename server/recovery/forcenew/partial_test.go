@@ -92,7 +92,7 @@ func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 }
 
 func packedList() []byte {
-	return crossshard.AppendPart(crossshard.AppendPart(nil, crossshard.Participant{Key: []byte("a")}), crossshard.Participant{Key: []byte("m")})
+	return crossshard.AppendParticipant(crossshard.AppendParticipant(nil, crossshard.Participant{Key: []byte("a")}), crossshard.Participant{Key: []byte("m")})
 }
 
 func TestStoredRecordWithPackedParticipantsRevealsPartlyCommittedTxn(t *testing.T) {
