@@ -114,7 +114,7 @@ func (h *Health) Feature() feature.Feature {
 	if h.c.Tenant != nil {
 		// A tenant gets fewer checks and background loops. It must not see details of the host
 		// process, and the tenant member already runs its readiness check.
-		f := NewService(ServiceSources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
+		f := NewService(ServiceSources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: refuseSafeToStop})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		f.Readiness["shard_routes"] = routes.check
 		f.Periodic = []feature.Loop{h.Safety.WatchLastResort}

@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/feature"
 	"github.com/kvd-io/kvd/placement"
@@ -65,4 +68,10 @@ func (s ServiceSources) caughtUp(context.Context) error {
 		return fmt.Errorf("%w. If this persists, run kvctl status", err)
 	}
 	return nil
+}
+
+// refuseSafeToStop is the SafeToStop method of a tenant.
+func refuseSafeToStop(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "kvd: a tenant cannot tell whether a member is safe to stop, because other clusters run "+
+		"there too: ask the host cluster, with no tenant selected")
 }

@@ -205,11 +205,19 @@ func joinedAs(me *kvdpb.Member, resp *kvdpb.MembershipResponse) (*runningCluster
 	if HasServed(me) {
 		return nil, errAlreadyBootstrapped(me.Id)
 	}
+	if me.Learner && version.Level(resp.Level) < version.Oldest {
+		return nil, fmt.Errorf("%w. First run kvctl member remove %x, because a member that was never started holds the level back", errBelowOldest, me.Id)
+	}
 	// A member that is being removed may still lead the placement group, so this member must be
 	// able to reach it. The exception is a former member whose address this member has taken over.
 	departing := slices.DeleteFunc(slices.Clone(resp.Departing), func(m *kvdpb.Member) bool { return SharesURL(m.PeerUrls, me.PeerUrls) })
 	return &runningCluster{id: resp.ClusterId, members: slices.Concat(resp.Members, departing), me: me, level: version.Level(resp.Level)}, nil
 }
+
+// errBelowOldest rejects a new learner. It would wait at the startup barrier, while a sequencer of
+// an earlier release would wait for it before raising the level.
+var errBelowOldest = fmt.Errorf("the cluster is below level %d, which this kvd needs: upgrade its members to release %s or later, "+
+	"and let the level rise (see docs/upgrades.md)", version.Oldest, version.Predecessor)
 
 // HasServed reports whether a member has ever been ready, which is when it publishes its client
 // URLs. Having a name is no evidence, because initial members get their names at bootstrap.

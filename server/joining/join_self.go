@@ -152,7 +152,7 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 	var waitsFor string
 	respondedAt := time.Now()
 	for {
-		resp, err := joinAny(ctx, urls, request, clientTLS)
+		resp, err := joinIfRisen(ctx, urls, request, clientTLS)
 		if err == nil {
 			me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, resp.Members)
 			if me == nil {
@@ -172,6 +172,8 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 		case status.Code(err) == codes.PermissionDenied:
 			return nil, fmt.Errorf("cannot join the cluster at %s: %s", cfg.Join, status.Convert(err).Message())
+		case time.Since(respondedAt) > joinTimeout && errors.Is(err, errBelowOldest):
+			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 		case time.Since(respondedAt) > joinTimeout:
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, explainFailure(ctx, urls, clientTLS, err))
 		}
@@ -194,6 +196,16 @@ func checkPorts(cfg *config.Config) error {
 		}
 	}
 	return nil
+}
+
+// joinIfRisen calls joinAny, unless a member reports a level below version.Oldest. The cluster then
+// stays as it is, and the caller retries, because a new cluster rises within seconds.
+func joinIfRisen(ctx context.Context, urls []string, request *kvdpb.JoinRequest, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
+	cluster, err := describeAny(ctx, urls, clientTLS, probeTimeout, true)
+	if err == nil && version.Level(cluster.Level) < version.Oldest {
+		return nil, errBelowOldest
+	}
+	return joinAny(ctx, urls, request, clientTLS)
 }
 
 // joinAny tries the URLs in order until one succeeds. Otherwise it returns the last rejection, or

@@ -3,6 +3,7 @@ package joining
 import (
 	"context"
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // slowPeer acts like a member that needs more than probeTimeout to respond, without waiting.
@@ -44,6 +46,42 @@ func TestOnlyInitialMemberDoesNotBootstrapAgainIfPeersAreSlow(t *testing.T) {
 	inv.Config.Logger = zap.NewNop()
 	_, _, err = firstIdentity(t.Context(), inv.Config)
 	require.ErrorContains(t, err, "has already been bootstrapped")
+}
+
+// heldPeer acts like a member of the previous release whose cluster is held at an old level.
+type heldPeer struct {
+	kvdpb.UnimplementedMembershipServer
+	joins atomic.Int32
+}
+
+func (*heldPeer) Describe(context.Context, *kvdpb.MembershipRequest) (*kvdpb.MembershipResponse, error) {
+	return &kvdpb.MembershipResponse{ClusterId: 1, Level: uint32(version.Level8)}, nil
+}
+
+func (p *heldPeer) Join(ctx context.Context, _ *kvdpb.JoinRequest) (*kvdpb.MembershipResponse, error) {
+	p.joins.Add(1)
+	return p.Describe(ctx, nil)
+}
+
+func TestNoLearnerJoinsAClusterBelowTheOldestLevel(t *testing.T) {
+	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	server, held := grpc.NewServer(), &heldPeer{}
+	kvdpb.RegisterMembershipServer(server, held)
+	go func() { _ = server.Serve(lis) }()
+	defer server.Stop()
+
+	_, err = joinIfRisen(t.Context(), []string{"http://" + lis.Addr().String()}, &kvdpb.JoinRequest{}, nil)
+	require.ErrorIs(t, err, errBelowOldest)
+	require.Zero(t, held.joins.Load(), "the cluster must stay unchanged")
+
+	// After member add, a voter may start, because it can raise the level itself.
+	old := &kvdpb.MembershipResponse{Level: uint32(version.Level8)}
+	_, err = joinedAs(&kvdpb.Member{Id: 0xab, Learner: true}, old)
+	require.ErrorIs(t, err, errBelowOldest)
+	require.ErrorContains(t, err, "member remove ab")
+	_, err = joinedAs(&kvdpb.Member{Id: 0xab}, old)
+	require.NoError(t, err)
 }
 
 // The leader may be a member that is being removed.

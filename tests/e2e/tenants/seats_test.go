@@ -132,6 +132,7 @@ func TestMemberIsNotSafeToStopIfATenantWouldLoseQuorum(t *testing.T) {
 		return h.Members[slices.IndexFunc(h.Members, func(m *cluster.Member) bool { return m.Name == name })]
 	}
 	h.fails("member safe-to-stop "+seats[0].HostName+" "+seats[1].HostName, "tenant a could take no writes")
+	h.fails("--tenant a member safe-to-stop "+seats[0].HostName, "ask the host cluster")
 	require.NoError(t, member(seats[0].HostName).Kill())
 	h.until(func(t *assert.CollectT) {
 		_, err := h.try(fmt.Sprintf("member remove %x", seats[1].Host))
