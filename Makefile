@@ -155,7 +155,7 @@ test-rounds:
 	go test -timeout 1h -tags invariants -run '$(BULK)|ReferenceModel' ./mvcc -args -rapid.checks=15
 	go test -timeout 1h -tags invariants -run 'ReferenceModel|ThroughCrashes|CorruptionNeverLoses' ./multiraft/logstore
 	go test -timeout 1h -run 'ReferenceModel|SimulatedMonth' ./mvcc ./feature/archive/archiver
-	go test -timeout 1h -run Seats ./tests/sim -args -tenants=5000
+	go test -timeout 1h -run TenantMembers ./tests/sim -args -tenants=5000
 
 # With -j2, tests/e2e runs next to one other package at a time. It takes as long as all of them together.
 test-clusters: test-e2e-main test-e2e-features test-faults test-others
