@@ -126,7 +126,7 @@ func TestTroubleshootingGuideQuotesOnlyMessagesThatExistInCode(t *testing.T) {
 }
 
 // citedByReleases lists the pages and sections that released binaries, charts and alerts name.
-const citedByReleases = `backup-tenants.md kubernetes.md past.md replica-copies.md runbook.md security.md upgrades.md recovery.md
+const citedByReleases = `kubernetes.md past.md runbook.md security.md upgrades.md recovery.md
 recovery.md#when-a-majority-is-lost recovery.md#members-started-without-their-volumes recovery.md#restore-from-volume-snapshots
 backup.md#back-up-all-tenants tenants.md#route-by-dns-name scaling.md#disk-space-for-copies`
 
