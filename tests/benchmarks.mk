@@ -85,8 +85,8 @@ $(ETCD): tests/bench/go.mod tests/bench/go.sum
 	@touch $@
 
 .PHONY: failures test-failures
-failures: build $(ETCD) ## Measure outages after each kind of failure next to etcd (2 hours). Without ARGS, generates the table in docs/evaluate.md. Needs root.
-	$(MEASURE) failures -etcd $(ETCD) $(or $(ARGS),-page docs/evaluate.md)
+failures: build $(ETCD) ## Measure outages after each kind of failure next to etcd (2 hours). Needs root.
+	$(MEASURE) failures -etcd $(ETCD) $(ARGS)
 
 test-failures: build
 	$(MEASURE) failures -members 4 -targets leader -runs 1 -window 8s $(ARGS)

@@ -66,7 +66,7 @@ func TestDocsIndexListsEveryPage(t *testing.T) {
 	index := readFile(t, "docs/README.md")
 	for _, name := range files(t) {
 		page, found := strings.CutPrefix(name, "docs/")
-		if !found || !strings.HasSuffix(page, ".md") || page == "README.md" || strings.HasPrefix(readFile(t, name), "# Moved\n") {
+		if !found || !strings.HasSuffix(page, ".md") || page == "README.md" {
 			continue
 		}
 		if !strings.Contains(index, "]("+page) {
