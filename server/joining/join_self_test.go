@@ -55,7 +55,7 @@ type heldPeer struct {
 }
 
 func (*heldPeer) Describe(context.Context, *kvdpb.MembershipRequest) (*kvdpb.MembershipResponse, error) {
-	return &kvdpb.MembershipResponse{ClusterId: 1, Level: uint32(version.Level8)}, nil
+	return &kvdpb.MembershipResponse{ClusterId: 1, Members: []*kvdpb.Member{{Id: 1}}, Level: uint32(version.Level8)}, nil
 }
 
 func (p *heldPeer) Join(ctx context.Context, _ *kvdpb.JoinRequest) (*kvdpb.MembershipResponse, error) {
