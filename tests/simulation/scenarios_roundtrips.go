@@ -16,8 +16,9 @@ const (
 	// trips.
 	roundTrip = 100 * time.Millisecond
 	// roundTripTries is how often an operation runs. The fastest try counts, because the first may
-	// also open a connection or renew a read lease.
-	roundTripTries = 4
+	// also open a connection or renew a read lease, and any confirmation of the sequencer may queue
+	// behind one for background work. That delays about half the tries of the longest operation.
+	roundTripTries = 12
 )
 
 // timedOperation is a request whose round trips between members are counted.
