@@ -34,7 +34,7 @@ func newMove(ctx context.Context, t *testing.T) *move {
 	m := &move{kvctl: testcluster.Kvctl.Path(t)}
 	old := testcluster.Start(t, cluster.Options{Binary: testcluster.Etcd.Path(t)})
 	next := testcluster.Start(t, cluster.Options{})
-	require.NoError(t, next.Members[0].WaitLog(ctx, "level has risen"))
+	testcluster.AwaitNewestLevel(t, next)
 	m.sides = []string{"--from", old.Endpoints()[0], "--endpoints", next.Endpoints()[0]}
 	m.URL = "http://" + testutil.LoopbackAddress(t)
 	between, err := cluster.StartProcess(cluster.ProcessOptions{
