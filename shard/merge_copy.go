@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
@@ -110,7 +111,26 @@ type copier struct {
 	// pass has added.
 	bytes, sent int64
 	chunk       *kvdpb.ShardAbsorbChunk
-	size        int
+	// size is the size of chunk, and maxSize its limit (see nextChunkSize).
+	size, maxSize int
+}
+
+const (
+	// chunkSizeRange is the ratio of the largest limit of a chunk's size to the smallest.
+	chunkSizeRange = 32
+	// chunkTimeGoal is a quarter of the default election timeout.
+	chunkTimeGoal = 250 * time.Millisecond
+)
+
+// nextChunkSize returns the size limit of the chunk that follows one with the given limit. That
+// chunk was committed in took. Raft's heartbeats queue behind a chunk. On a slow link, a large
+// chunk would thus depose the owner, and then each successor that resumes the merge. So a pass
+// begins with small chunks, and they grow only while they commit within goal.
+func nextChunkSize(limit int, took, goal time.Duration) int {
+	if took > goal {
+		return max(limit/2, shardstate.ChunkBytes/chunkSizeRange)
+	}
+	return min(2*limit, shardstate.ChunkBytes)
 }
 
 // newCopier starts a pass of a merge's copy. The shard must have begun the given merge attempt, and
@@ -126,7 +146,8 @@ func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 	}
 	return &copier{
 		r: r, limit: limit, wanted: func() bool { return true }, begin: a.Begin, mark: a.Mark, bytes: a.Bytes,
-		chunk: &kvdpb.ShardAbsorbChunk{Attempt: attempt, Epoch: t.epoch, Pass: r.passes.next(a.Pass)},
+		chunk:   &kvdpb.ShardAbsorbChunk{Attempt: attempt, Epoch: t.epoch, Pass: r.passes.next(a.Pass)},
+		maxSize: shardstate.ChunkBytes / chunkSizeRange,
 	}, nil
 }
 
@@ -297,7 +318,7 @@ func (c *copier) reserve(ctx context.Context, size int) error {
 	if c.bytes+c.sent > c.limit {
 		return fmt.Errorf("%w: it holds more than %d bytes with its history", ErrTooLargeToMerge, c.limit)
 	}
-	if c.size > 0 && c.size+size > shardstate.ChunkBytes {
+	if c.size > 0 && c.size+size > c.maxSize {
 		if err := c.send(ctx); err != nil {
 			return err
 		}
@@ -310,6 +331,7 @@ func (c *copier) reserve(ctx context.Context, size int) error {
 // chunk. It fails if another copy pass has started meanwhile.
 func (c *copier) send(ctx context.Context) error {
 	cmd := &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbChunk{AbsorbChunk: c.chunk}}
+	began := time.Now()
 	for {
 		if !c.wanted() {
 			return errCopyStopped
@@ -320,6 +342,7 @@ func (c *copier) send(ctx context.Context) error {
 		case err == nil || c.applied():
 			c.chunk = &kvdpb.ShardAbsorbChunk{Attempt: c.chunk.Attempt, Epoch: c.chunk.Epoch, Pass: c.chunk.Pass, Index: c.chunk.Index + 1}
 			c.size = 0
+			c.maxSize = nextChunkSize(c.maxSize, time.Since(began), c.r.cfg.scaled(chunkTimeGoal))
 			return nil
 		case errors.As(err, &rejected), ctx.Err() != nil:
 			return err
