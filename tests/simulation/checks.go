@@ -84,8 +84,7 @@ func (r *round) checkOperationsFinish() {
 func (r *round) healthy(ctx context.Context) error {
 	status, err := r.members[0].admin().Status(ctx, &kvdpb.StatusRequest{})
 	for _, p := range status.GetProblems() {
-		gap := p.Kind == kvdpb.Problem_BACKUP_BEHIND && backupGap.MatchString(p.What)
-		if !gap || !r.mayRunOutOfSpace() {
+		if !isBackupGap(p) || !r.mayRunOutOfSpace() {
 			return fmt.Errorf("status reports: %s", p.What)
 		}
 	}
@@ -93,6 +92,10 @@ func (r *round) healthy(ctx context.Context) error {
 }
 
 var backupGap = regexp.MustCompile(`: the changes of revisions \d+ to \d+ cannot be restored$`)
+
+func isBackupGap(p *kvdpb.Problem) bool {
+	return p.Kind == kvdpb.Problem_BACKUP_BEHIND && backupGap.MatchString(p.What)
+}
 
 func (r *round) finalChecks() {
 	r.checkOperationsFinish()

@@ -23,8 +23,12 @@ type verdict struct {
 
 var statusVerdict = verdict{"status", func(ctx context.Context, m *member) error {
 	status, err := m.admin().Status(ctx, &kvdpb.StatusRequest{})
-	if len(status.GetProblems()) > 0 {
-		return errors.New(status.Problems[0].What)
+	for _, p := range status.GetProblems() {
+		// A gap stays reported for a day, whether the member serves or not. round.healthy checks
+		// it.
+		if !isBackupGap(p) {
+			return errors.New(p.What)
+		}
 	}
 	return err
 }}
