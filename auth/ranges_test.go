@@ -4,7 +4,11 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // modelKeys is the size of the key space, which is small enough for the reference model to check
@@ -86,4 +90,19 @@ func TestSingleKeyPermissionCoversOnlyThatKey(t *testing.T) {
 			t.Errorf("%q to %q: %v", c.key, c.end, got)
 		}
 	}
+}
+
+func TestInvalidImportedPermissionsGrantNothing(t *testing.T) {
+	user := &kvdpb.AuthUser{Name: "guest", Roles: []string{"guest"}}
+	state, err := authstate.FromProto(&kvdpb.AuthState{Revision: 1, Users: []*kvdpb.AuthUser{user}, Roles: []*kvdpb.AuthRole{{
+		Name: "guest", Permissions: []*kvdpb.AuthPermission{
+			{Type: kvdpb.AuthPermission_READWRITE, RangeEnd: []byte{0}},
+			{Type: kvdpb.AuthPermission_READWRITE, RangeEnd: []byte("z")},
+			{Type: 7, Key: []byte("a"), RangeEnd: []byte("z")},
+			{Type: kvdpb.AuthPermission_READWRITE, Key: []byte("k"), RangeEnd: []byte("b")},
+			{Type: kvdpb.AuthPermission_READ, Key: []byte("k"), RangeEnd: []byte("l")},
+		},
+	}}})
+	require.NoError(t, err)
+	require.Equal(t, &permissions{read: ranges{{[]byte("k"), []byte("l")}}}, NewRules(state).compile(user))
 }
