@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
@@ -11,6 +12,9 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
+
+// invalidName is the error for a name that etcd accepts up to 3.6.
+const invalidName = "the name of %s %q is not valid UTF-8: create the %[1]s under another name in etcd, and delete the old %[1]s"
 
 // AuthState converts a snapshot file's users and roles to kvd's auth state. If authentication is
 // enabled, it generates a new token secret.
@@ -23,12 +27,18 @@ func AuthState(a *etcdfile.Auth) (*kvdpb.AuthState, error) {
 		}
 	}
 	for _, u := range a.Users {
+		if !utf8.Valid(u.Name) {
+			return nil, fmt.Errorf(invalidName, "user", u.Name)
+		}
 		roles := slices.Sorted(slices.Values(u.Roles))
 		p.Users = append(p.Users, &kvdpb.AuthUser{
 			Name: string(u.Name), PasswordHash: u.Password, NoPassword: u.Options.GetNoPassword(), Roles: roles, Generation: p.Revision,
 		})
 	}
 	for _, r := range a.Roles {
+		if !utf8.Valid(r.Name) {
+			return nil, fmt.Errorf(invalidName, "role", r.Name)
+		}
 		role := &kvdpb.AuthRole{Name: string(r.Name)}
 		for _, perm := range r.KeyPermission {
 			role.Permissions = append(role.Permissions, &kvdpb.AuthPermission{

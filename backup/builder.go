@@ -129,15 +129,19 @@ func (b *builder) stores(ctx context.Context, dir string) error {
 
 // pass reads the file once, and builds the stores of the shards with the given indexes.
 func (b *builder) pass(ctx context.Context, dir string, indexes []int) (err error) {
-	engine, err := mvcc.NewEngine(mvcc.EngineOptions{
+	shards := b.cluster.Init.Shards
+	opts := mvcc.EngineOptions{
 		CacheBytes: importCache, MemtableBudget: max(importMemtables, int64(len(indexes))*storeMemtable),
 		NoBackground: true, Logger: b.cfg.Logger.Named("mvcc"),
-	})
+	}
+	if b.cfg.inPlace {
+		opts.DeferCompactions(len(indexes), b.survey.StoreBytes/int64(len(shards)))
+	}
+	engine, err := mvcc.NewEngine(opts)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, engine.Close()) }()
-	shards := b.cluster.Init.Shards
 	imports := make([]*mvcc.Import, len(shards))
 	defer func() {
 		for _, i := range imports {
@@ -148,7 +152,7 @@ func (b *builder) pass(ctx context.Context, dir string, indexes []int) (err erro
 	}()
 	for _, i := range indexes {
 		d := shards[i]
-		if imports[i], err = engine.NewImport(manager.StoreDir(dir, d.Shard, d.ReplicaOn(b.member).Replica)); err != nil {
+		if imports[i], err = engine.NewImport(ctx, manager.StoreDir(dir, d.Shard, d.ReplicaOn(b.member).Replica)); err != nil {
 			return err
 		}
 	}

@@ -49,6 +49,8 @@ type RestoreConfig struct {
 	// ShardBytes is the approximate initial size of a shard. 0 means DefaultShardBytes.
 	ShardBytes int64
 	Logger     *zap.Logger
+	// inPlace is set by RestoreInPlace.
+	inPlace bool
 }
 
 // Restored describes the result of a restore.
@@ -124,9 +126,13 @@ func RestoreTenantMember(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.T
 // RestoreInPlace is like Restore, but for a cluster that keeps the IDs of the etcd cluster that it
 // replaces. init has the cluster's ID, members and level, and RestoreInPlace adds the rest. The
 // caller locks the data directory, and writes its identity file afterward. RestoreInPlace uses the
-// fields File, DataDir, WALDir and Logger of cfg.
+// fields File, DataDir, WALDir, SkipHashCheck and Logger of cfg.
+//
+// Clients wait for this restore, so it writes each row once and leaves the storage engine's
+// compactions to the member. The rows then need at most Preflight.StoreBytes of disk space, and
+// the restore needs up to an eighth of that in memory.
 func RestoreInPlace(ctx context.Context, cfg RestoreConfig, init *kvdpb.PlacementInit, member uint64) (*Restored, error) {
-	cfg.Logger, cfg.ShardBytes = cmp.Or(cfg.Logger, zap.NewNop()), DefaultShardBytes
+	cfg.Logger, cfg.ShardBytes, cfg.inPlace = cmp.Or(cfg.Logger, zap.NewNop()), DefaultShardBytes, true
 	return cfg.restoreMember(ctx, member, func(s *survey) (_ *clusterstate.Cluster, err error) {
 		init.Shards, err = clusterstate.FirstShards(init.Members, s.splits)
 		return &clusterstate.Cluster{ID: init.ClusterId, Members: init.Members, Init: init}, err

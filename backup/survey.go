@@ -9,11 +9,13 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/activity"
+	"github.com/kvd-io/kvd/mvcc"
 )
 
 // survey summarizes a full scan of a snapshot file.
 type survey struct {
 	*etcdfile.Contents
+	Preflight
 	// revision is the current revision of the saved store.
 	revision int64
 	// bytes is the total size of all keys and values.
@@ -48,7 +50,30 @@ const (
 	// key is truncated to sampleKey bytes.
 	samples   = 32 << 10
 	sampleKey = 256
+	// maxRevision is the highest revision that a restore accepts.
+	maxRevision = math.MaxInt64 / 4
 )
+
+// Preflight applies a restore's checks to the rows of a file, and adds up the disk space that the
+// restore needs. It lets a caller that reads the file anyway predict the restore's outcome.
+type Preflight struct {
+	// Err is set once a row cannot be restored.
+	Err error
+	// StoreBytes is an upper estimate of the size of the rows in all shards' stores.
+	StoreBytes int64
+	puts       revisionPuts
+}
+
+// AddRow adds the next row of the file.
+func (p *Preflight) AddRow(rev etcdfile.Revision, kv *etcdfile.KeyValue) {
+	p.StoreBytes += mvcc.ImportedBytes(len(kv.Key), len(kv.Value), kv.Lease != 0)
+	switch {
+	case rev.Main > maxRevision:
+		p.Err = fmt.Errorf("%w: revision %d", etcdfile.ErrCorrupt, rev.Main)
+	case len(kv.Key) > 0 && !rev.Tombstone && !p.puts.add(rev.Main, kv.Key):
+		p.Err = fmt.Errorf("%w: revision %d puts key %q twice", etcdfile.ErrCorrupt, rev.Main, kv.Key[:min(len(kv.Key), 64)])
+	}
+}
 
 // surveyFile reads the whole file, checks that it can be restored, and chooses the shard
 // boundaries. The result depends only on the file and shardBytes.
@@ -61,18 +86,14 @@ func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*sur
 	cut := sampler{step: max(r.Size()/samples, 1)}
 	tracker := activity.From(ctx)
 	tracker.Bytes("Checking the snapshot", 0, 0)
-	puts := revisionPuts{}
 	err = r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		s.revision = rev.Main
-		if len(kv.Key) == 0 {
-			return nil
+		s.AddRow(rev, kv)
+		if s.Err != nil || len(kv.Key) == 0 {
+			return s.Err
 		}
-		if rev.Tombstone {
-			if puts.has(rev.Main, kv.Key) {
-				s.ended[change{rev.Main, string(kv.Key)}] = true
-			}
-		} else if !puts.add(rev.Main, kv.Key) {
-			return fmt.Errorf("%w: revision %d puts key %q twice", etcdfile.ErrCorrupt, rev.Main, kv.Key[:min(len(kv.Key), 64)])
+		if rev.Tombstone && s.puts.has(rev.Main, kv.Key) {
+			s.ended[change{rev.Main, string(kv.Key)}] = true
 		}
 		n := int64(len(kv.Key) + len(kv.Value))
 		s.bytes += n
@@ -91,7 +112,7 @@ func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*sur
 	}
 	// If compaction removed the newest rows, the current revision is the compaction revision.
 	s.revision = max(s.revision, s.CompactRevision, 1)
-	if s.revision > math.MaxInt64/4 {
+	if s.revision > maxRevision {
 		return nil, fmt.Errorf("%w: revision %d", etcdfile.ErrCorrupt, s.revision)
 	}
 	shards := min((s.bytes+shardBytes-1)/shardBytes, maxShards)

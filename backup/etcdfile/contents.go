@@ -150,7 +150,7 @@ func (r *Reader) readAuth(ctx context.Context, a *Auth) error {
 	err = r.bucket(ctx, BucketAuthUsers, func(key, value []byte) error {
 		u := &authpb.User{}
 		if err := proto.Unmarshal(value, u); err != nil || !bytes.Equal(u.Name, key) {
-			return corruptf("user %q: %v", short(key), err)
+			return corruptf("user %q: %v (if one of its roles has a name that is not valid UTF-8, delete that role in etcd)", short(key), err)
 		}
 		a.Users = append(a.Users, u)
 		return keep(value)
