@@ -34,7 +34,11 @@ const minLeaseTTL = 2
 func RunIfChild() { etcddir.RunIfChild(run) }
 
 // run implements etcddir.ApplyFunc. The process exits afterward, so a failure needs no cleanup.
-func run(database string, next func() (*etcddir.Request, error)) (int64, error) {
+func run(database string, next func() (*etcddir.Request, error)) error {
+	entries, scope, err := readEntries(next)
+	if err != nil {
+		return err
+	}
 	// etcd reports failures such as a full disk only in the log, just before it exits.
 	logger := zap.New(zapcore.NewCore(zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"}), os.Stderr, zap.PanicLevel))
 	config := backend.DefaultBackendConfig(logger)
@@ -42,17 +46,17 @@ func run(database string, next func() (*etcddir.Request, error)) (int64, error) 
 	be := backend.New(config)
 	cluster := membership.NewCluster(logger)
 	// The lessor must exist before the store, which attaches keys to it. It is never promoted, so
-	// no lease expires.
-	lessor := lease.NewLessor(logger, be, cluster, lease.LessorConfig{MinLeaseTTL: minLeaseTTL})
-	store := mvcc.New(logger, be, lessor, mvcc.StoreConfig{})
+	// no lease expires. It must store checkpoints, because a renewal is logged as one.
+	lessor := lease.NewLessor(logger, be, cluster, lease.LessorConfig{MinLeaseTTL: minLeaseTTL, CheckpointPersist: true})
+	store := mvcc.New(logger, scopedBackend{be, scope}, lessor, mvcc.StoreConfig{})
 	tokens, err := auth.NewTokenProvider(logger, "", nil, 0)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	users := auth.NewAuthStore(logger, schema.NewAuthBackend(logger, be), tokens, bcrypt.DefaultCost)
 	alarms, err := v3alarm.NewAlarmStore(logger, schema.NewAlarmBackend(logger, be))
 	if err != nil {
-		return 0, err
+		return err
 	}
 	applier := apply.NewUberApplier(apply.ApplierOptions{
 		Logger: logger, KV: store, AlarmStore: alarms, AuthStore: users, Lessor: lessor, Cluster: cluster, RaftStatus: noRaft{},
@@ -60,30 +64,44 @@ func run(database string, next func() (*etcddir.Request, error)) (int64, error) 
 		// A write that exceeds the quota takes effect anyway. The alarm that follows is in the log.
 		QuotaBackendBytesCfg: -1,
 	})
+	for _, e := range entries {
+		r := e.request
+		if r.Range != nil || r.Authenticate != nil {
+			continue // changes nothing that is stored
+		}
+		result := applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: true}, membership.ApplyBoth)
+		if olderEtcdMayAccept(r, result.Err, users, lessor) {
+			return fmt.Errorf("%w: entry %d, from user %q: %w", etcddir.ErrStricter, e.index, r.Header.GetUsername(), result.Err)
+		}
+	}
+	lessor.Stop()
+	return errors.Join(store.Close(), be.Close())
+}
+
+// entry is a request and its index in the log.
+type entry struct {
+	index   uint64
+	request *pb.InternalRaftRequest
+}
+
+// readEntries returns all requests and their scope.
+func readEntries(next func() (*etcddir.Request, error)) (entries []entry, scope *etcddir.Scope, err error) {
+	scope = etcddir.NewScope()
 	for {
 		e, err := next()
 		if errors.Is(err, io.EOF) {
-			break
+			return entries, scope, nil
 		}
 		r := &pb.InternalRaftRequest{}
 		if err == nil {
 			err = proto.Unmarshal(e.Data, r)
 		}
 		if err != nil {
-			return 0, fmt.Errorf("entry %d: %w", e.Index, err)
+			return nil, nil, fmt.Errorf("entry %d: %w", e.Index, err)
 		}
-		if r.Range != nil || r.Authenticate != nil {
-			continue // changes nothing that is stored
-		}
-		result := applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: true}, membership.ApplyBoth)
-		if olderEtcdMayAccept(r, result.Err, users, lessor) {
-			return 0, fmt.Errorf("%w: entry %d, from user %q: %w", etcddir.ErrStricter, e.Index, r.Header.GetUsername(), result.Err)
-		}
+		scope.Add(r)
+		entries = append(entries, entry{e.Index, r})
 	}
-	revision := store.Rev()
-	lessor.Stop()
-	// This interrupts a compaction. The database records it, and a restore finishes it.
-	return revision, errors.Join(store.Close(), be.Close())
 }
 
 // noRaft supplies the fields of response headers, which nothing reads.

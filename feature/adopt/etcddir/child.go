@@ -9,13 +9,12 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"sync/atomic"
 )
 
 // The child process is this executable, with childVariable set to the path of the database. It
-// reads encoded requests from its standard input until that is closed, and prints the revision.
+// reads encoded requests from its standard input until that is closed.
 const (
 	childVariable = "_KVD_REPLAY_DATABASE"
 	exitFailed    = 1
@@ -33,9 +32,8 @@ type Request struct {
 	Data  []byte
 }
 
-// ApplyFunc applies requests to a database file until next returns io.EOF, and returns the
-// revision.
-type ApplyFunc func(database string, next func() (*Request, error)) (revision int64, err error)
+// ApplyFunc applies requests to a database file until next returns io.EOF.
+type ApplyFunc func(database string, next func() (*Request, error)) error
 
 // childReady records that this executable calls RunIfChild.
 var childReady atomic.Bool
@@ -49,12 +47,11 @@ func RunIfChild(apply ApplyFunc) {
 		return
 	}
 	decoder := gob.NewDecoder(bufio.NewReader(os.Stdin))
-	revision, err := apply(database, func() (*Request, error) {
+	err := apply(database, func() (*Request, error) {
 		r := &Request{}
 		return r, decoder.Decode(r)
 	})
 	if err == nil {
-		fmt.Print(revision)
 		os.Exit(0)
 	}
 	fmt.Fprint(os.Stderr, strings.TrimPrefix(err.Error(), ErrStricter.Error()+": "))
@@ -73,35 +70,35 @@ func CanReplay() error {
 	return err
 }
 
-// runChild applies entries to a database file in a child process, and returns the revision.
-func runChild(ctx context.Context, database string, entries []entry, progress func(Progress)) (int64, error) {
+// runChild applies entries to a database file in a child process.
+func runChild(ctx context.Context, database string, entries []entry, progress func(Progress)) error {
 	executable, err := os.Executable()
 	if err != nil {
-		return 0, err
+		return err
 	}
-	var stdout, stderr head
+	var stderr head
 	child := exec.CommandContext(ctx, executable)
-	child.Env, child.Stdout, child.Stderr = append(os.Environ(), childVariable+"="+database), &stdout, &stderr
+	child.Env, child.Stderr = append(os.Environ(), childVariable+"="+database), &stderr
 	stdin, err := child.StdinPipe()
 	if err == nil {
 		err = child.Start()
 	}
 	if err != nil {
-		return 0, fmt.Errorf("start the process that replays the WAL: %w", err)
+		return fmt.Errorf("start the process that replays the WAL: %w", err)
 	}
 	sendErr := errors.Join(send(stdin, entries, progress), stdin.Close())
 	switch err := child.Wait(); {
 	case ctx.Err() != nil:
-		return 0, ctx.Err()
+		return ctx.Err()
 	case child.ProcessState.ExitCode() == exitStricter:
-		return 0, fmt.Errorf("%w: %s; return all members to etcd, write a key, and convert again", ErrStricter, stderr)
+		return fmt.Errorf("%w: %s; return all members to etcd, write a key, and convert again", ErrStricter, stderr)
 	case err != nil:
 		reason, _, _ := strings.Cut(string(stderr), "\n\ngoroutine ")
-		return 0, fmt.Errorf("replay the WAL: %w: %s", err, reason)
+		return fmt.Errorf("replay the WAL: %w: %s", err, reason)
 	case sendErr != nil:
-		return 0, fmt.Errorf("replay the WAL: %w", sendErr)
+		return fmt.Errorf("replay the WAL: %w", sendErr)
 	}
-	return strconv.ParseInt(string(stdout), 10, 64)
+	return nil
 }
 
 func send(to io.Writer, entries []entry, progress func(Progress)) error {

@@ -18,7 +18,10 @@ type cluster struct {
 	members map[uint64]etcdfile.Member
 	removed map[uint64]bool
 	alarms  map[alarm]bool
-	v2Keys  map[string]bool
+	// v2Keys holds the time at which each v2 key expires, and v2Now the time up to which etcd has
+	// deleted the expired keys. Both are Unix times in nanoseconds.
+	v2Keys map[string]int64
+	v2Now  int64
 }
 
 type alarm struct {
@@ -30,7 +33,7 @@ type alarm struct {
 func newCluster(db *database) *cluster {
 	c := &cluster{
 		version: db.membership.ClusterVersion, members: map[uint64]etcdfile.Member{}, removed: map[uint64]bool{},
-		alarms: map[alarm]bool{}, v2Keys: map[string]bool{},
+		alarms: map[alarm]bool{}, v2Keys: map[string]int64{},
 	}
 	for _, a := range db.Alarms {
 		c.alarms[alarm{a.Alarm, a.MemberID}] = true
@@ -64,7 +67,7 @@ func (c *cluster) apply(e *entry) error {
 	case e.request != nil:
 		var r pb.InternalRaftRequest
 		if err := proto.Unmarshal(e.request, &r); err != nil {
-			return err
+			return fmt.Errorf("%w (if a user or role has a name that is not valid UTF-8, delete it in etcd, and then write a key)", err)
 		}
 		switch a := (alarm{r.Alarm.GetAlarm(), r.Alarm.GetMemberID()}); r.Alarm.GetAction() {
 		case pb.AlarmRequest_ACTIVATE:

@@ -166,15 +166,32 @@ func readDatabase(ctx context.Context, path string) (*database, error) {
 	return db, nil
 }
 
-// validateRows checks the keys and leases of a database file.
-func validateRows(ctx context.Context, path string) error {
+// visitor receives the rows and leases of a database.
+type visitor interface {
+	row(etcdfile.Revision, *etcdfile.KeyValue) error
+	lease(etcdfile.Lease) error
+}
+
+// validateRows checks the keys and leases of a database file, and passes them to the visitors.
+func validateRows(ctx context.Context, path string, visitors ...visitor) error {
 	r, err := etcdfile.Open(path)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = r.Close() }() // ignore the error: the file was only read
-	if err = r.Rows(ctx, func(etcdfile.Revision, *etcdfile.KeyValue) error { return nil }); err == nil {
-		err = r.Leases(ctx, func(etcdfile.Lease) error { return nil })
+	err = r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) (err error) {
+		for _, v := range visitors {
+			err = cmp.Or(err, v.row(rev, kv))
+		}
+		return err
+	})
+	if err == nil {
+		err = r.Leases(ctx, func(l etcdfile.Lease) (err error) {
+			for _, v := range visitors {
+				err = cmp.Or(err, v.lease(l))
+			}
+			return err
+		})
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)

@@ -16,5 +16,7 @@
 //   - A log with records after an unreadable part is never replayed, although etcd would discard
 //     those records and start.
 //   - No content of the files makes the calling process panic. etcd's storage packages trust their
-//     input, so they run in a child process (package applier), on a validated copy of the database.
+//     input, so they run in a child process (package applier), on a copy of the validated database.
+//   - [Inspect] applies the checks of the restore that builds kvd's stores, and estimates their
+//     size. So a directory without obstacles can be built.
 package etcddir

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
@@ -34,6 +35,8 @@ type Info struct {
 	Voters []Member `json:"voters"`
 	// Bytes is the approximate size of the file that Replay writes.
 	Bytes int64 `json:"bytes"`
+	// StoreBytes is an upper estimate of the size of the stores that are built from that file.
+	StoreBytes int64 `json:"store_bytes"`
 	// Hole is set if the log has records after an unreadable part, so that Replay would fail.
 	Hole string `json:"hole,omitempty"`
 	// MayBeStricter is false if Replay cannot fail with ErrStricter.
@@ -102,13 +105,16 @@ func inspect(ctx context.Context, p Paths) (*Info, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := validateRows(ctx, d.db.path); err != nil {
+	build := d.newPreflight()
+	if err := validateRows(ctx, d.db.path, build); err != nil {
 		if after, statErr := os.Stat(d.db.path); ctx.Err() != nil || statErr != nil || after.ModTime().Equal(before.ModTime()) {
 			return nil, err
 		}
 		info.Warnings = append(info.Warnings, "the keys were not checked for corruption, because etcd is writing to the database; "+
 			"kvd checks them before it converts the directory")
+		build.Preflight = backup.Preflight{StoreBytes: max(build.StoreBytes, d.db.size)}
 	}
+	build.report(info, d.db)
 	return info, nil
 }
 
@@ -117,10 +123,7 @@ func (d *directory) describe() *Info {
 	info := &Info{
 		ClusterID: d.log.clusterID, MemberID: d.log.memberID, Version: c.version,
 		Term: max(d.log.term, last.term, d.db.Term), LastTerm: last.term, LastIndex: max(last.index, d.db.ConsistentIndex),
-		Members: sorted(c.members), Voters: sorted(d.voters), Bytes: d.db.size, MayBeStricter: d.mayBeStricter(),
-	}
-	for _, e := range d.pending {
-		info.Bytes += int64(len(e.request))
+		Members: sorted(c.members), Voters: sorted(d.voters), MayBeStricter: d.mayBeStricter(),
 	}
 	obstacle := func(format string, args ...any) {
 		info.Obstacles = append(info.Obstacles, fmt.Sprintf(format, args...))
@@ -151,6 +154,7 @@ func (d *directory) describe() *Info {
 	if len(info.Obstacles) == 0 && minorVersion(c.version) < oldestMinor {
 		obstacle("the etcd cluster has not decided its version yet: run etcd on all members until /version shows the cluster version")
 	}
+	maps.DeleteFunc(c.v2Keys, func(_ string, expiry int64) bool { return expiry <= c.v2Now })
 	if len(c.v2Keys) > 0 {
 		obstacle("etcd's v2 store has keys, such as %q, and kvd does not serve the v2 API: "+
 			"copy them to v3 if you need them, and delete them (ETCDCTL_API=2 etcdctl rm --recursive)",

@@ -9,6 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/diskutil"
 )
@@ -22,19 +25,18 @@ type Progress struct {
 
 // Replayed describes the file that Replay wrote.
 type Replayed struct {
-	// SHA256 and Size cover the whole file, including the checksum at its end.
-	SHA256   []byte
-	Size     int64
-	Revision int64
-	// Entries is the number of log entries that the database lacked.
-	Entries int
+	// SHA256 and Size cover the whole file, including the checksum at its end. If the cluster has
+	// no other voter that fetches the file, the file has no checksum and SHA256 is nil.
+	SHA256 []byte
+	Size   int64
 }
 
 // chunkBytes is how much is copied between two reports of progress.
 const chunkBytes = 16 << 20
 
 // Replay writes a snapshot file with the state after the last entry of the WAL. The file appears
-// durably and only when it is complete. The caller must hold the Lock. progress may be nil.
+// durably and only when it is complete. The caller must hold the Lock, under which Inspect has
+// validated the database. progress may be nil.
 func Replay(ctx context.Context, p Paths, file string, progress func(Progress)) (*Replayed, error) {
 	if err := CanReplay(); err != nil {
 		return nil, err
@@ -74,21 +76,27 @@ func (d *directory) replay(ctx context.Context, f *os.File, progress func(Progre
 		return nil, err
 	}
 	defer func() { _ = source.Close() }() // ignore the error: the file was only read
-	if err := copyAll(ctx, f, source, Progress{Step: "copying the database", Total: d.db.size}, progress); err != nil {
-		return nil, err
+	// The disk writes the copy while the other steps run.
+	var syncing errgroup.Group
+	syncing.SetLimit(1)
+	defer func() { _ = syncing.Wait() }() // another error is being returned, or this one was checked
+	err = copyAll(ctx, f, source, Progress{Step: "copying the database", Total: d.db.size}, func(p Progress) {
+		syncing.TryGo(f.Sync)
+		progress(p)
+	})
+	if err == nil && slices.ContainsFunc(d.pending, func(e entry) bool { return e.request != nil }) {
+		err = runChild(ctx, f.Name(), d.pending, progress)
 	}
-	progress(Progress{Step: "validating the database", Total: d.db.size})
-	if err := validateRows(ctx, f.Name()); err != nil {
-		return nil, fmt.Errorf("validate the copy of %s: %w", d.db.path, err)
-	}
-	result := &Replayed{Entries: len(d.pending)}
-	if result.Revision, err = runChild(ctx, f.Name(), d.pending, progress); err != nil {
+	if err != nil {
 		return nil, err
 	}
 
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return nil, err
+	}
+	if len(d.voters) == 1 {
+		return &Replayed{Size: size}, errors.Join(syncing.Wait(), f.Sync())
 	}
 	hash := sha256.New()
 	if err := copyAll(ctx, hash, io.NewSectionReader(f, 0, size), Progress{Step: "computing the checksum", Total: size}, progress); err != nil {
@@ -97,8 +105,7 @@ func (d *directory) replay(ctx context.Context, f *os.File, progress func(Progre
 	if _, err := io.MultiWriter(f, hash).Write(hash.Sum(nil)); err != nil {
 		return nil, err
 	}
-	result.SHA256, result.Size = hash.Sum(nil), size+sha256.Size
-	return result, f.Sync()
+	return &Replayed{SHA256: hash.Sum(nil), Size: size + sha256.Size}, errors.Join(syncing.Wait(), f.Sync())
 }
 
 // copyAll copies step.Total bytes and reports its progress.
