@@ -103,6 +103,7 @@ func TestCheckReportsV2Keys(t *testing.T) {
 				must(cli.Put(ctx, "key", ""))(t)
 			}
 			c.requireCheck(`v2 store has keys, such as "/dir/key"`)
+			v2(http.MethodPut, "/expires?value=1&ttl=1")
 			v2(http.MethodDelete, "/dir?recursive=true")
 			c.requireCheck("")
 		})
@@ -122,6 +123,27 @@ func TestCheckIgnoresRejectedLearner(t *testing.T) {
 	must(cli.MemberRemove(ctx, learner))(t)
 	must(cli.Put(ctx, "key", ""))(t)
 	c.requireCheck("")
+}
+
+func TestUndoKeepsTheStoreIfEtcdsFilesAreGone(t *testing.T) {
+	t.Parallel()
+	c := startEtcd(t, "3.7", layout{members: 1})
+	m := c.members[0]
+	data := filepath.Join(m.dir, "data")
+	c.signal(syscall.SIGKILL, m)
+	c.runKvd(m)
+	must(c.serving(m).Put(testcluster.Context(t), "key", ""))(t)
+	c.signal(syscall.SIGTERM, m)
+	db := filepath.Join(data, "etcd-member", "snap", "db")
+	require.NoError(t, os.Rename(db, db+".moved"))
+	out, err := c.kvctlAdopt("undo", "--force", data)
+	require.Error(t, err)
+	require.Contains(t, out, "Nothing was changed")
+
+	require.NoError(t, os.Rename(db+".moved", db))
+	must(c.kvctlAdopt("undo", "--force", data))(t)
+	c.run(m, testcluster.Kvd.Path(c), "--data-dir="+must(filepath.Glob(filepath.Join(data, "kvd-undone-*")))(t)[0])
+	require.EqualValues(t, 1, must(c.serving(m).Get(testcluster.Context(t), "key"))(t).Count)
 }
 
 func TestCorruptDirectoryStaysUnchanged(t *testing.T) {

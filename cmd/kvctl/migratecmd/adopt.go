@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/feature/adopt/etcddir"
 	"github.com/kvd-io/kvd/feature/adopt/files"
 )
 
@@ -16,11 +17,12 @@ They use disk space and contain old values. Afterward, kvctl adopt undo is no lo
 
 Run the command on every member. The member may be running.`
 
-const undoHelp = `Deletes kvd's files from the data directory of a stopped member, and puts etcd's files back, so that etcd
-can start. Run the command on every member that has fenced its directory.
+const undoHelp = `Checks etcd's files in the data directory of a stopped member, and puts them back, so that etcd can start.
+kvd's data is moved into a subdirectory kvd-undone-ID, which you can delete once etcd works. Run the
+command on every member that has fenced its directory.
 
-Once the member has the converted data, the command requires --force. All writes since the conversion
-are then lost, including tenants. To keep the writes, restore a snapshot with etcdutl instead.`
+Once the member has the converted data, the command requires --force. etcd then lacks all writes since the
+conversion, including tenants. To keep the writes, restore a snapshot with etcdutl instead.`
 
 const walDirHelp = "the member's --wal-dir; needed only if the data directory or the log was copied or moved"
 
@@ -74,14 +76,19 @@ func newUndoCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true
-			changed, err := files.Undo(args[0], walDir, force)
+			done, err := files.Undo(args[0], walDir, force, func(member, wal string) error {
+				return etcddir.Verify(cmd.Context(), etcddir.Paths{Member: member, WAL: wal})
+			})
 			switch say := output.LinePrinter(cmd.OutOrStdout()); {
 			case errors.Is(err, files.ErrConverted):
 				return fmt.Errorf("%w. etcd's files lack all writes since the conversion. To keep them, restore a snapshot with etcdutl. "+
 					"To lose them, stop all members and run this command with --force on each", err)
 			case err != nil:
-			case changed:
+			case done.Changed:
 				say("etcd can start on %s again, with its data from before the conversion. Undo the other members too.", args[0])
+				for _, dir := range done.Aside {
+					say("Moved kvd's data to %s. Delete that directory once etcd has the data that you need.", dir)
+				}
 			default:
 				say("%s is not fenced, so etcd can start on it.", args[0])
 			}

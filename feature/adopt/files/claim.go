@@ -84,6 +84,9 @@ func (d *Dir) ownWAL(given string, doomed func(name string) bool) (string, error
 // Claim returns the locked and empty store of a fenced directory. It deletes what an interrupted
 // build or undo has left, and fails if other files have taken kvd's names since the fence.
 func (d *Dir) Claim() (*datadir.Dir, error) {
+	if exists(d.join(d.asideName())) {
+		return nil, errors.New("kvctl adopt undo was interrupted while it set kvd's data aside: run that command again")
+	}
 	if r := d.Record; r.Claim == 0 {
 		if err := checkNames(d.path, r.WALDir); err != nil {
 			return nil, err

@@ -31,6 +31,7 @@ const (
 	// as keptName, so that relative symbolic links keep their targets.
 	finishedName = "etcd-member.finished"
 	identityName = "kvd.json"
+	lockName     = "LOCK"
 )
 
 // Stage says how far the conversion of a data directory has come.
@@ -200,12 +201,34 @@ func (d *Dir) EtcdMember() string {
 // Snapshot returns the path of the snapshot file that the store is built from.
 func (d *Dir) Snapshot() string { return d.join(workName, snapshotName) }
 
-// Try calls replay with the path of a temporary file, and leaves the directory as it was.
+// Try calls replay with the path of a temporary file. The caller must call KeepTrial or
+// DiscardTrial.
 func (d *Dir) Try(replay func(file string) error) error {
 	if err := os.MkdirAll(d.join(workName), 0o700); err != nil {
 		return err
 	}
-	err := errors.Join(replay(d.join(workName, trialName)), remove(d.join(workName, trialName)))
+	return replay(d.join(workName, trialName))
+}
+
+// KeepTrial makes the file of Try the snapshot file. StorePlan makes that change durable.
+func (d *Dir) KeepTrial() error { return os.Rename(d.join(workName, trialName), d.Snapshot()) }
+
+// TrialBytes returns the disk space that DiscardTrial would free in a data directory.
+func TrialBytes(path string) (n int64) {
+	for _, name := range []string{trialName, trialName + ".tmp"} {
+		if info, err := os.Stat(filepath.Join(path, workName, name)); err == nil {
+			n += info.Size()
+		}
+	}
+	return n
+}
+
+// DiscardTrial leaves the directory as it was before Try, also if an earlier process called Try.
+func (d *Dir) DiscardTrial() error {
+	if d.Stage == Etcd && !ownsWork(d.path) {
+		return nil
+	}
+	err := errors.Join(remove(d.join(workName, trialName)), remove(d.join(workName, trialName+".tmp")))
 	_ = os.Remove(d.join(workName)) // fails if there is a record
 	return err
 }

@@ -4,6 +4,7 @@
 //	member       etcd's data, or after the fence a regular file, which keeps etcd from starting
 //	etcd-member  etcd's data after the fence, until Finish deletes it
 //	adoption     the Record, and the snapshot file until the store is built
+//	kvd-undone-* kvd's data after Undo, which only the operator deletes
 //
 // With --wal-dir, etcd's log files stay where they are, and kvd uses a subdirectory next to them.
 // The package never writes to etcd's files.

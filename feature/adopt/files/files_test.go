@@ -75,11 +75,16 @@ func (m *member) requireFiles(dir string, want ...string) {
 	require.ElementsMatch(m.t, want, names)
 }
 
+func intact(_, _ string) error { return nil }
+
 func (m *member) requireUndone(force bool) {
 	m.t.Helper()
-	changed, err := Undo(m.path, "", force)
+	done, err := Undo(m.path, "", force, intact)
 	require.NoError(m.t, err)
-	require.True(m.t, changed)
+	require.True(m.t, done.Changed)
+	for _, dir := range done.Aside {
+		require.NoError(m.t, os.RemoveAll(dir))
+	}
 	m.requireFiles(m.path, "member", "fixtures")
 	m.requireFiles(m.wal, etcdLog)
 	require.FileExists(m.t, filepath.Join(m.path, "member/snap/db"))
@@ -118,7 +123,7 @@ func TestInterruptedFenceCanBeCompletedOrUndone(t *testing.T) {
 
 			m = newMember(t)
 			interrupt(m)
-			_, err := Undo(m.path, "", false)
+			_, err := Undo(m.path, "", false, intact)
 			require.NoError(t, err)
 			require.FileExists(t, filepath.Join(m.path, "member/snap/db"))
 			require.False(t, Kept(m.path))
@@ -129,17 +134,60 @@ func TestInterruptedFenceCanBeCompletedOrUndone(t *testing.T) {
 func TestUndoNeedsForceOnceTheMemberHasTheData(t *testing.T) {
 	m := newMember(t)
 	m.fence(&plan.Plan{Source: 1})
-	_, err := Undo(m.path, "", false)
+	_, err := Undo(m.path, "", false, intact)
 	require.ErrorIs(t, err, ErrConverted)
 	m.requireUndone(true)
 
 	store := m.convert()
-	_, err = Undo(m.path, "", false)
+	_, err = Undo(m.path, "", false, intact)
 	require.ErrorIs(t, err, ErrConverted)
-	_, err = Undo(m.path, "", true)
+	_, err = Undo(m.path, "", true, intact)
 	require.ErrorContains(t, err, "in use by another process")
 	require.NoError(t, store.Close())
 	m.requireUndone(true)
+}
+
+func TestUndoNeedsNoForceIfTheOnlyMemberNeverServed(t *testing.T) {
+	m := newMember(t)
+	m.fence(&plan.Plan{Source: 1, Members: []plan.Member{{ID: 1}}})
+	m.requireUndone(false)
+}
+
+func TestUndoVerifiesEtcdsFilesAndKeepsKvdsData(t *testing.T) {
+	m := newMember(t)
+	require.NoError(t, m.convert().Close())
+	_, err := Undo(m.path, "", true, func(member, wal string) error {
+		require.Equal(t, []string{filepath.Join(m.path, "etcd-member"), m.wal}, []string{member, wal})
+		return os.ErrNotExist
+	})
+	require.ErrorIs(t, err, os.ErrNotExist)
+	m.requireFiles(m.path, "member", "etcd-member", "adoption", "fixtures", "LOCK", "kvd.json", "shards", "tenants", "recovery.installed")
+
+	// An undo is interrupted after it has moved the identity file.
+	d, err := Open(m.path)
+	require.NoError(t, err)
+	require.NoError(t, d.giveUpFence())
+	require.NoError(t, os.Mkdir(d.join(d.asideName()), 0o700))
+	require.NoError(t, os.Rename(d.join("kvd.json"), d.join(d.asideName(), "kvd.json")))
+	_, err = d.Claim()
+	require.ErrorContains(t, err, "run that command again")
+	d.Close()
+
+	done, err := Undo(m.path, "", true, intact)
+	require.NoError(t, err)
+	m.requireFiles(m.path, "member", "fixtures", d.asideName())
+	m.requireFiles(done.Aside[0], "kvd.json", "shards", "tenants", "recovery.installed")
+	m.requireFiles(done.Aside[1], "log")
+	require.NoError(t, Check(m.path, m.wal))
+}
+
+func TestCommandsNameTheDataDirectoryInTheirArgument(t *testing.T) {
+	m := newMember(t)
+	require.NoError(t, m.convert().Close())
+	_, err := Undo(filepath.Dir(m.path), "", true, intact)
+	require.ErrorContains(t, err, "such as "+m.path)
+	_, err = Finish(filepath.Dir(m.path), "")
+	require.ErrorContains(t, err, "such as "+m.path)
 }
 
 func TestUndoRefusesAWaitingMember(t *testing.T) {
@@ -148,7 +196,7 @@ func TestUndoRefusesAWaitingMember(t *testing.T) {
 	d, err := Open(m.path)
 	require.NoError(t, err)
 	defer d.Close()
-	_, err = Undo(m.path, "", true)
+	_, err = Undo(m.path, "", true, intact)
 	require.ErrorContains(t, err, "in use by another process")
 }
 
@@ -172,7 +220,7 @@ func TestFinishDeletesOnlyEtcdsFilesOfAJoinedMember(t *testing.T) {
 	}
 	m.requireFiles(m.path, "member", "fixtures", "LOCK", "kvd.json", "shards", "tenants", "recovery.installed")
 	m.requireFiles(m.wal, "log", "ballast")
-	_, err = Undo(m.path, "", true)
+	_, err = Undo(m.path, "", true, intact)
 	require.ErrorContains(t, err, "no etcd files to return to")
 }
 
@@ -180,7 +228,7 @@ func TestInterruptedFinishCanOnlyBeCompleted(t *testing.T) {
 	m := newMember(t)
 	require.NoError(t, m.convert().Record(1, []string{"http://a:2380"}))
 	require.NoError(t, os.Rename(filepath.Join(m.path, "etcd-member"), filepath.Join(m.path, "etcd-member.finished")))
-	_, err := Undo(m.path, "", true)
+	_, err := Undo(m.path, "", true, intact)
 	require.ErrorContains(t, err, "no etcd files to return to")
 	done, err := Finish(m.path, "")
 	require.NoError(t, err)

@@ -19,7 +19,7 @@ import (
 var (
 	etcdWALName = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?|[01]\.tmp)$`)
 	etcdName    = regexp.MustCompile(etcdWALName.String() +
-		`|^(snap|wal(\.tmp|\.broken\.[0-9.]+)?|db(\.tmp\..*)?|tmp[0-9]+|[0-9a-f]{16}(-[0-9a-f]{16})?\.snap(\.db|\.broken)?)$`)
+		`|^(snap|wal(\.tmp|\.broken\.[0-9.]+)?|db(\.tmp(\..*)?)?|tmp[0-9]+|[0-9a-f]{16}(-[0-9a-f]{16})?\.snap(\.db|\.broken)?)$`)
 )
 
 // Kept reports whether a kvd member's data directory has files that Finish would delete.
@@ -49,6 +49,9 @@ func Finish(path, walDir string) (Finished, error) {
 	if d.Stage == Etcd || d.Stage == Fenced {
 		return Finished{}, fmt.Errorf("data directory %q has not been converted, and etcd's files are its only data: "+
 			"start kvd with --adopt-etcd on every member first", path)
+	}
+	if err := checkNotParent(path); err != nil {
+		return Finished{}, err
 	}
 	stamp, err := datadir.Look(path)
 	switch {

@@ -72,6 +72,25 @@ func checkLeftovers(path string) (err error) {
 	return err
 }
 
+// checkNotParent returns an error if path is no data directory, but contains one. Debian's package
+// keeps etcd's data in /var/lib/etcd/default.
+func checkNotParent(path string) error {
+	entries, err := os.ReadDir(path)
+	if err != nil || exists(filepath.Join(path, identityName)) {
+		return err
+	}
+	var found []string
+	for _, e := range entries {
+		if dir := filepath.Join(path, e.Name()); exists(filepath.Join(dir, memberName)) {
+			found = append(found, dir)
+		}
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%q is not a data directory: run the command with the member's --data-dir, such as %s", path, strings.Join(found, " or "))
+}
+
 // isMarker reports whether a file can be the one that Fence exchanges with etcd's directory.
 func isMarker(info os.FileInfo) bool { return info.Mode().IsRegular() && info.Size() == 0 }
 

@@ -37,7 +37,7 @@ func mount(t *testing.T, dir string) (unmount func(dir string)) {
 
 var commands = map[string]func(path, wal string) error{
 	"undo": func(path, wal string) error {
-		_, err := Undo(path, wal, true)
+		_, err := Undo(path, wal, true, intact)
 		return err
 	},
 	"finish": func(path, wal string) error {
@@ -205,6 +205,7 @@ func TestFinishEmptiesAMountPointAndKeepsOtherFiles(t *testing.T) {
 	snap := filepath.Join(m.path, finishedName, "snap")
 	defer mount(t, filepath.Join(m.path, "etcd-member/snap"))(snap)
 	m.write(m.path, "etcd-member/snap/db")
+	m.write(m.path, "etcd-member/snap/db.tmp")
 	m.write(m.path, "etcd-member/snap/notes")
 	m.write(m.wal, "my-copy.wal")
 	done, err := Finish(m.path, "")
