@@ -47,8 +47,8 @@ func (r *Rules) compile(u *kvdpb.AuthUser) *permissions {
 	// An earlier release may have imported a user that lists a role any number of times.
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(u.Roles))) {
 		for _, granted := range r.state.Role(name).GetPermissions() {
-			// An imported role can have an empty key or an inverted range, which etcd accepted
-			// before 3.4.25 and 3.5.8. As in etcd, neither grants anything, nor does an unknown type.
+			// etcd before 3.4.25 and 3.5.8 stored permissions with an empty key or an inverted
+			// range. As in etcd, those grant nothing, and neither does an unknown type.
 			i := intervalOf(granted.Key, granted.RangeEnd)
 			if len(i.start) == 0 || compareEnds(i.start, i.end) >= 0 {
 				continue
