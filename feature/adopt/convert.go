@@ -78,6 +78,9 @@ type conversion struct {
 	// unfit says why the log cannot be replayed, or is empty.
 	unfit string
 	peers *peers
+	// digests and spaceFor are the report's Digests and SpaceFor.
+	digests  map[uint64]plan.Digest
+	spaceFor int64
 	// report is what other members see. It changes only after the change is durable.
 	report  atomic.Pointer[plan.Report]
 	waiting waitLog
@@ -126,11 +129,13 @@ func (c *conversion) run(ctx context.Context) (err error) {
 	if err := c.inspect(ctx); err != nil {
 		return err
 	}
-	if c.peers, err = newPeers(c.cfg, c.info.ClusterID, c.info.MemberID); err != nil {
+	members := c.report.Load().Members
+	self := members[slices.IndexFunc(members, func(m plan.Member) bool { return m.ID == c.info.MemberID })]
+	if c.peers, err = newPeers(c.cfg, c.info.ClusterID, self); err != nil {
 		return err
 	}
 	defer c.peers.close()
-	stopServing, err := servePeers(c.cfg, c.report.Load, c.dir.Snapshot())
+	stopServing, err := servePeers(c.cfg, c.report.Load, c.dir.Snapshot(), c.peers.called)
 	if err != nil {
 		return err
 	}
@@ -196,6 +201,7 @@ func (c *conversion) publish() {
 	c.report.Store(&plan.Report{
 		Cluster: c.info.ClusterID, Member: c.info.MemberID, Term: c.info.Term, LastTerm: c.info.LastTerm, LastIndex: c.info.LastIndex,
 		Members: convert(c.info.Members), Voters: convert(c.info.Voters), Unfit: c.unfit, Fence: c.dir.Record.Fence, Plan: c.dir.Record.Plan,
+		Removed: c.info.Removed, Data: c.info.Fingerprint.Data, Digests: c.digests, Bytes: c.info.Bytes, SpaceFor: c.spaceFor,
 	})
 }
 
@@ -204,16 +210,21 @@ func (c *conversion) follow(ctx context.Context) error {
 	ask, delay := c.report.Load().Voters, timeutil.NewBackoff(pollFirst, pollMax)
 	for ctx.Err() == nil {
 		activity.From(ctx).Phase("")
-		round, silent := c.peers.query(ctx, ask)
+		round, silent := c.peers.query(ctx, c.peers.withCallers(ask, c.info.Removed))
 		d := plan.Decide(c.report.Load(), round)
 		ask = d.Query
 		var err error
 		switch d.Action {
 		case plan.Wait:
-			c.logWaiting(ctx, d.Missing, round, silent)
+			c.logWaiting(ctx, d, round, silent)
 			delay.Wait(ctx)
 			continue
+		case plan.Compare:
+			c.compare(d.Windows)
+		case plan.CheckSpace:
+			err = c.checkSpaceFor(d)
 		case plan.Fence:
+			c.logOutliers(d)
 			if err = c.dir.Fence(c.walDir); err == nil {
 				c.log.Info("adopting etcd: fenced the data directory")
 			}
@@ -228,6 +239,8 @@ func (c *conversion) follow(ctx context.Context) error {
 			return c.build(ctx, c.dir.Record.Plan)
 		case plan.Refuse:
 			return fmt.Errorf("cannot replay this member's log, and no other member can supply all its entries: %s", c.unfit)
+		case plan.Disagree:
+			return c.disagree(ctx, d)
 		case plan.Leave:
 			return errors.New("another member's log shows that this member was removed from the cluster: " +
 				"once the others run kvd, add this member again with an empty data directory")
@@ -296,17 +309,21 @@ func (c *conversion) build(ctx context.Context, plan *plan.Plan) error {
 
 // logWaiting logs whom the member waits for, and why. silent holds the reasons of the members that
 // sent no report.
-func (c *conversion) logWaiting(ctx context.Context, missing []plan.Member, round plan.Round, silent map[uint64]error) {
+func (c *conversion) logWaiting(ctx context.Context, d plan.Decision, round plan.Round, silent map[uint64]error) {
 	var list []string
-	for _, m := range missing {
+	for _, m := range d.Missing {
 		var reason string
 		switch r := round.Reports[m.ID]; {
 		case r == nil && silent[m.ID] == nil:
 			return // the next round asks this member for the first time
 		case r == nil:
 			reason = oneLine(silent[m.ID])
-		case r.Unfit != "" && len(missing) == 1 && c.report.Load().Fence == 0:
+		case r.Unfit != "" && r == d.Source:
 			reason = "has the newest log, and cannot replay it: " + r.Unfit
+		case d.Source == nil && r.Plan == nil && c.dir.Record.Plan == nil:
+			reason = "has not compared its data yet, for which it must reach all voters"
+		case r.Fence == 0 && d.Source != nil && r.SpaceFor < d.Source.Bytes:
+			reason = "has not checked its disk space yet"
 		case r.Fence == 0:
 			reason = "has not fenced its directory yet"
 		case c.dir.Record.Plan != nil:

@@ -31,7 +31,7 @@ func awaitEmptyPeers(ctx context.Context, cfg *config.Config, log *zap.Logger) e
 	if err != nil || len(cluster.Members) == 1 {
 		return err
 	}
-	p, err := newPeers(cfg, cluster.ID, cluster.Member(cfg.Name).Id)
+	p, err := newPeers(cfg, cluster.ID, plan.Member{ID: cluster.Member(cfg.Name).Id})
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func awaitEmptyPeers(ctx context.Context, cfg *config.Config, log *zap.Logger) e
 	}
 	defer stopProbes()
 	noReport := func() *plan.Report { return nil } // tells the peers that this member is empty
-	stopServing, err := servePeers(cfg, noReport, "")
+	stopServing, err := servePeers(cfg, noReport, "", nil)
 	if err != nil {
 		return err
 	}

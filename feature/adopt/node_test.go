@@ -29,14 +29,14 @@ func waitingPeer(t *testing.T, report *adoptplan.Report, content string) adoptpl
 		ListenPeerURLs: types.URLs{url.URL{Scheme: "http", Host: l.Addr().String()}},
 		Listen:         func(string) (net.Listener, error) { return l, nil },
 	}
-	stop, err := servePeers(cfg, func() *adoptplan.Report { return report }, file)
+	stop, err := servePeers(cfg, func() *adoptplan.Report { return report }, file, func(adoptplan.Member) {})
 	require.NoError(t, err)
 	t.Cleanup(stop)
 	return adoptplan.Member{ID: report.Member, PeerURLs: []string{"http://" + l.Addr().String()}}
 }
 
 func testPeers(t *testing.T) *peers {
-	p, err := newPeers(&config.Config{}, 7, 1)
+	p, err := newPeers(&config.Config{}, 7, adoptplan.Member{ID: 1})
 	require.NoError(t, err)
 	t.Cleanup(p.close)
 	return p

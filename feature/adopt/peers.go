@@ -10,10 +10,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -32,6 +34,8 @@ const (
 	fetchChunk   = 1 << 20
 	// maxReportBytes limits the size of a report.
 	maxReportBytes = 1 << 20
+	// maxCallers limits how many members are asked in one round because they have asked.
+	maxCallers = 32
 )
 
 // undoneAdvice is for a member that waits although others already run kvd.
@@ -50,18 +54,26 @@ var (
 type peers struct {
 	cluster, self uint64
 	tls           *tls.Config
-	mu            struct {
+	// caller is the value of callerHeader.
+	caller string
+	mu     struct {
 		sync.Mutex
 		// transports holds the connections by peer URL.
 		transports map[string]*http.Transport
 		// reached holds the peer URL at which each member last sent its report.
 		reached map[uint64]string
+		// callers holds the members that have asked for this member's report since the last round.
+		callers map[uint64]plan.Member
 	}
 }
 
-func newPeers(cfg *config.Config, cluster, self uint64) (p *peers, err error) {
-	p = &peers{cluster: cluster, self: self}
-	p.mu.transports, p.mu.reached = map[string]*http.Transport{}, map[uint64]string{}
+func newPeers(cfg *config.Config, cluster uint64, self plan.Member) (*peers, error) {
+	caller, err := json.Marshal(plan.Member{ID: self.ID, PeerURLs: self.PeerURLs})
+	if err != nil {
+		return nil, err
+	}
+	p := &peers{cluster: cluster, self: self.ID, caller: string(caller)}
+	p.mu.transports, p.mu.reached, p.mu.callers = map[string]*http.Transport{}, map[uint64]string{}, map[uint64]plan.Member{}
 	p.tls, err = cfg.PeerClientTLS()
 	return p, err
 }
@@ -72,6 +84,30 @@ func (p *peers) close() {
 	for _, t := range p.mu.transports {
 		t.CloseIdleConnections()
 	}
+}
+
+// called records that a member has asked for this member's report.
+func (p *peers) called(m plan.Member) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.mu.callers) < maxCallers {
+		p.mu.callers[m.ID] = m
+	}
+}
+
+// withCallers returns members and the recent callers, apart from removed ones. A member that was
+// absent while the others were replaced or changed their URLs has no other way to find them.
+func (p *peers) withCallers(members []plan.Member, removed []uint64) []plan.Member {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := p.mu.callers
+	p.mu.callers = map[uint64]plan.Member{}
+	maps.DeleteFunc(all, func(id uint64, _ plan.Member) bool { return slices.Contains(removed, id) })
+	for _, m := range members {
+		m.PeerURLs = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.PeerURLs, all[m.ID].PeerURLs))))
+		all[m.ID] = m
+	}
+	return slices.Collect(maps.Values(all))
 }
 
 // query asks the members for their reports. It also returns why each other member sent none.
@@ -203,6 +239,7 @@ func (p *peers) get(ctx context.Context, peerURL, path string) (*http.Response, 
 	if err != nil {
 		return nil, err
 	}
+	req.Header.Set(callerHeader, p.caller)
 	p.mu.Lock()
 	t := p.mu.transports[peerURL]
 	if t == nil {

@@ -16,25 +16,32 @@ import (
 
 // The routes of the peer port. A change of the report's meaning needs new paths.
 const (
-	reportPath   = "/kvd/adoption/v1/report"
-	snapshotPath = "/kvd/adoption/v1/snapshot"
+	reportPath   = "/kvd/adoption/v2/report"
+	snapshotPath = "/kvd/adoption/v2/snapshot"
 )
+
+// callerHeader holds the plan.Member that asks for a report, as JSON.
+const callerHeader = "Kvd-Caller"
 
 // idleTimeout closes connections that send no request.
 const idleTimeout = 30 * time.Second
 
 // servePeers serves the member's report and snapshot file on the peer port. The report is nil if
-// the member's data directory is empty.
-func servePeers(cfg *config.Config, report func() *plan.Report, snapshot string) (stop func(), err error) {
+// the member's data directory is empty. called learns which members ask for the report.
+func servePeers(cfg *config.Config, report func() *plan.Report, snapshot string, called func(plan.Member)) (stop func(), err error) {
 	opened, err := cfg.ListenPeers()
 	if err != nil {
 		return nil, err
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+reportPath, func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("GET "+reportPath, func(w http.ResponseWriter, r *http.Request) {
 		if report() == nil {
 			w.WriteHeader(http.StatusNoContent)
 			return
+		}
+		var caller plan.Member
+		if json.Unmarshal([]byte(r.Header.Get(callerHeader)), &caller) == nil {
+			called(caller)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(report()) // the peer asks again

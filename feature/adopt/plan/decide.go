@@ -11,6 +11,10 @@ type Action int
 const (
 	// Wait changes nothing.
 	Wait Action = iota
+	// Compare adds the digests of the decision's windows to the member's report.
+	Compare
+	// CheckSpace checks the disk space for the source's file, and sets the report's SpaceFor.
+	CheckSpace
 	// Fence fences the data directory.
 	Fence
 	// Replay replays the member's own log, and stores the file and the plan.
@@ -23,6 +27,8 @@ const (
 	Build
 	// Refuse ends the conversion, because the member has the newest log and cannot replay it.
 	Refuse
+	// Disagree ends the conversion, because the members differ and no majority can settle it.
+	Disagree
 	// Leave ends the conversion of a member that was removed from the etcd cluster.
 	Leave
 )
@@ -41,6 +47,14 @@ type Decision struct {
 	Action Action
 	// Plan is set for Replay and Fetch. For Replay, it lacks the file's checksum and size.
 	Plan *Plan
+	// Windows is set for Compare, by the ID of the other member.
+	Windows map[uint64]Window
+	// Source is the member whose log is to be replayed, once that is known.
+	Source *Report
+	// Outliers lists the members that differ from a majority, and Differences describes what
+	// differs. Unless the action is Disagree, the majority's data replaces that of the outliers.
+	Outliers    []Member
+	Differences []string
 	// Missing lists the members that Wait waits for.
 	Missing []Member
 	// Query lists the members to ask in the next round. It may include this member.
@@ -56,56 +70,85 @@ func Decide(self *Report, round Round) Decision {
 		return decideWithPlan(self.Plan, reports, round.Converted)
 	}
 	// The newest log decides who must take part. An older one may list members that are long gone.
-	newest := self
-	for _, r := range reports {
-		if r.newerThan(newest) {
-			newest = r
-		}
-	}
-	voters := newest.Voters
-	absent := without(voters, func(id uint64) bool { return reports[id] != nil })
-	// A voter with a plan is either ahead of this member, or about to discard that plan.
-	unready := without(voters, func(id uint64) bool { return reports[id] != nil && reports[id].Fence != 0 && reports[id].Plan == nil })
-	source := without(voters, func(id uint64) bool { return id != newest.Member })
+	newest := newestOf(slices.Collect(maps.Values(reports)))
+	c := council{reports: reports, voters: without(newest.Voters, func(id uint64) bool { return !includes(newest.Members, id) && removed(id, reports) })}
+	absent := without(c.voters, func(id uint64) bool { return reports[id] != nil })
 	offered := offeredPlan(self, reports)
-	// If the newest log cannot be replayed, a voter that is absent may have a better one.
-	// Otherwise, only etcd can help, so do not fence.
-	unfit := newest.Unfit != "" && offered == nil
 
-	d := Decision{Query: voters}
+	d := Decision{Query: c.voters}
 	switch {
-	case unfit && len(absent) > 0:
-		d.Missing = absent
-	case unfit && newest != self:
-		d.Missing = source
-	case unfit:
-		d.Action = Refuse
-	case !includes(voters, self.Member), offered != nil && !includes(offered.Members, self.Member):
-		d.Action = Leave
-	case self.Fence == 0 && len(absent) > 0:
-		d.Missing = absent
-	case self.Fence == 0:
-		d.Action = Fence
-	case offered != nil:
+	case offered != nil && includes(offered.Members, self.Member):
 		d.Action, d.Plan, d.Query = Fetch, offered, offered.Members
-	case len(unready) > 0:
-		d.Missing = unready
-	case newest != self:
-		d.Missing = source
+	case offered != nil, !includes(c.voters, self.Member) && newest.Unfit == "":
+		d.Action = Leave
+	case len(absent) > 0:
+		d.Missing = absent
+	case !includes(c.voters, self.Member): // a log that cannot be replayed proves no removal
+		d.Source, d.Missing = newest, without(c.voters, func(id uint64) bool { return id != newest.Member })
 	default:
-		d.Action, d.Plan = Replay, newPlan(self, reports)
+		d = c.decide(self, newest)
+		d.Query = c.voters
 	}
 	return d
 }
 
-// newPlan returns the plan for replaying the log of source. reports must include all its voters.
-func newPlan(source *Report, reports map[uint64]*Report) *Plan {
+// decide returns the next step of a voter that has no plan, and has the reports of all voters.
+func (c council) decide(self, newest *Report) Decision {
+	if windows := c.uncompared(self); len(windows) > 0 {
+		return Decision{Action: Compare, Windows: windows}
+	}
+	// A voter with a plan is either ahead of this member, or about to discard that plan.
+	if late := c.where(func(r *Report) bool { return r.Plan != nil || len(c.uncompared(r)) > 0 }); len(late) > 0 {
+		return Decision{Missing: late}
+	}
+	d := c.elect(newest)
+	if d.Action == Disagree {
+		return d
+	}
+	source := d.Source
+	unchecked := c.where(func(r *Report) bool { return r.Fence == 0 && r.SpaceFor < source.Bytes })
+	unfenced := c.where(func(r *Report) bool { return r.Fence == 0 })
+	switch {
+	case source.Unfit != "" && source == self: // only etcd can help, so no member fences
+		d.Action = Refuse
+	case source.Unfit != "", len(unfenced) == 0 && source != self:
+		d.Missing = c.where(func(r *Report) bool { return r == source })
+	case includes(unchecked, self.Member):
+		d.Action = CheckSpace
+	case len(unchecked) > 0:
+		d.Missing = unchecked
+	case self.Fence == 0:
+		d.Action = Fence
+	case len(unfenced) > 0:
+		d.Missing = unfenced
+	default:
+		d.Action, d.Plan = Replay, c.newPlan(self)
+	}
+	return d
+}
+
+// newPlan returns the plan for replaying the log of source.
+func (c council) newPlan(source *Report) *Plan {
 	p := &Plan{Source: source.Member, Members: source.Members, Fences: map[uint64]uint64{}}
-	for _, m := range source.Voters {
-		p.Fences[m.ID] = reports[m.ID].Fence
-		p.Term = max(p.Term, reports[m.ID].Term)
+	for _, m := range c.voters {
+		p.Fences[m.ID] = c.reports[m.ID].Fence
+		p.Term = max(p.Term, c.reports[m.ID].Term)
 	}
 	return p
+}
+
+func newestOf(reports []*Report) (newest *Report) {
+	for _, r := range reports {
+		if newest == nil || r.newerThan(newest) {
+			newest = r
+		}
+	}
+	return newest
+}
+
+// removed reports whether any member knows that a removal is committed.
+func removed(id uint64, reports map[uint64]*Report) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(reports)), func(r *Report) bool { return slices.Contains(r.Removed, id) })
 }
 
 func decideWithPlan(plan *Plan, reports map[uint64]*Report, converted map[uint64]bool) Decision {

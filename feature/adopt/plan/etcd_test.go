@@ -20,6 +20,12 @@ type etcdState struct {
 	term   uint64
 	log    []entry
 	commit int // the number of entries that are known to be committed
+	// restored holds the rows of the snapshot that the cluster was restored from.
+	restored []uint64
+	// rotten is the revision of a corrupt row, or 0.
+	rotten int
+	// unread is the number of entries that a conversion does not read, because the database has them.
+	unread int
 }
 
 func (e *etcdState) last() entry { return e.log[len(e.log)-1] }

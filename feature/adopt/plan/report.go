@@ -28,6 +28,15 @@ type Report struct {
 	// may not be committed. Both are sorted by ID, and include the reporting member.
 	Members []Member `json:"members"`
 	Voters  []Member `json:"voters"`
+	// Removed holds the IDs of the members whose removal is known to be committed.
+	Removed []uint64 `json:"removed,omitempty"`
+	Data    Data     `json:"data"`
+	// Digests holds the member's side of its comparison with each other voter, by that voter's ID.
+	Digests map[uint64]Digest `json:"digests,omitempty"`
+	// Bytes is the approximate size of the file that a replay of the member's log writes. SpaceFor
+	// is the size of a file that the member has found enough disk space to convert.
+	Bytes    int64 `json:"bytes"`
+	SpaceFor int64 `json:"space_for,omitempty"`
 	// Unfit says why the member's log cannot be replayed, and what to do. Such a member can still
 	// take the data from a member whose log is at least as up to date.
 	Unfit string `json:"unfit,omitempty"`
@@ -37,14 +46,17 @@ type Report struct {
 	Plan *Plan `json:"plan,omitempty"`
 }
 
-// newerThan orders logs as Raft does. Among equal logs, one that can be replayed wins, and then the
-// higher member ID.
+// newerThan orders logs as Raft does. Among equal logs, one that can be replayed wins, then the
+// smaller file, and then the higher member ID.
 func (r *Report) newerThan(o *Report) bool {
 	if order := cmp.Or(cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex)); order != 0 {
 		return order > 0
 	}
 	if fit := r.Unfit == ""; fit != (o.Unfit == "") {
 		return fit
+	}
+	if r.Unfit == "" && r.Bytes != o.Bytes {
+		return r.Bytes < o.Bytes
 	}
 	return r.Member > o.Member
 }

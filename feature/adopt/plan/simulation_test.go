@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -38,6 +39,10 @@ type machine struct {
 	query    []Member
 	round    Round
 	decision *Decision
+	// callers holds the members that have asked since the current round began.
+	callers  map[uint64]bool
+	digests  map[uint64]Digest
+	spaceFor int64
 }
 
 // world is an etcd cluster whose operator starts, kills and undoes members at random.
@@ -51,18 +56,24 @@ type world struct {
 	acknowledged []entry
 	ackTerm      uint64
 	reconfigured bool
+	// damaged is set once a directory is corrupt or from before a restore.
+	damaged bool
+	// failure is a violation that an action has found. outliers holds those of the latest decision
+	// to replay or to disagree.
+	failure  error
+	outliers []Member
 	// files holds the log that was replayed for each plan.
 	files   map[*Plan][]entry
 	actions map[Action]int
 }
 
-func newWorld(seed uint64, actions map[Action]int) *world {
+func newWorld(seed uint64, spares int, actions map[Action]int) *world {
 	w := &world{
 		rand: rand.New(rand.NewPCG(seed, 0)), cut: map[[2]uint64]bool{}, used: map[uint64]bool{}, files: map[*Plan][]entry{}, actions: actions,
 	}
 	config := []uint64{1, 2, 3, 4, 5}[:[]int{1, 2, 3, 3, 3, 5}[w.rand.IntN(6)]]
 	w.acknowledged = []entry{{id: w.nextID(), config: config}}
-	for id := range uint64(len(config) + 1) { // the last machine is a spare
+	for id := range uint64(len(config) + spares) {
 		m := &machine{id: id + 1, runs: runsEtcd}
 		if w.used[m.id] = slices.Contains(config, m.id); w.used[m.id] {
 			m.log, m.commit = w.acknowledged, 1
@@ -94,6 +105,7 @@ func (m *machine) report() *Report {
 	return &Report{
 		Member: m.id, Term: m.term, LastTerm: m.last().term, LastIndex: uint64(len(m.log)),
 		Members: members(m.last().config), Voters: members(m.voters()), Unfit: m.unfit, Fence: m.fence, Plan: m.plan,
+		Removed: m.removed(), Data: m.data(), Digests: maps.Clone(m.digests), Bytes: m.bytes(), SpaceFor: m.spaceFor,
 	}
 }
 
@@ -106,13 +118,19 @@ func (m *machine) startKvd() {
 	case m.built != nil:
 		m.runs = runsKvd
 	case len(m.log) > 0 && slices.Contains(m.last().config, m.id): // package etcddir rejects the others
-		m.runs = runsConversion
+		m.runs, m.callers, m.digests, m.spaceFor = runsConversion, map[uint64]bool{}, map[uint64]Digest{}, 0
 		m.beginRound(members(m.voters()))
 	}
 }
 
 func (m *machine) beginRound(ask []Member) {
 	m.query, m.round = slices.Clone(ask), Round{Reports: map[uint64]*Report{}, Converted: map[uint64]bool{}}
+	for _, id := range slices.Sorted(maps.Keys(m.callers)) {
+		if !includes(ask, id) && !slices.Contains(m.removed(), id) {
+			m.query = append(m.query, Member{ID: id})
+		}
+	}
+	clear(m.callers)
 }
 
 // backToEtcd undoes the fence if that needs no --force, and starts etcd.
@@ -136,7 +154,7 @@ func (w *world) convert(m *machine) {
 		o := w.machine(m.query[i].ID)
 		m.query = slices.Delete(m.query, i, i+1)
 		if o != m && w.connected(m, o) && o.runs == runsConversion {
-			m.round.Reports[o.id] = o.report()
+			m.round.Reports[o.id], o.callers[m.id] = o.report(), true
 		}
 		m.round.Converted[o.id] = w.connected(m, o) && o.runs == runsKvd
 	default:
@@ -148,6 +166,12 @@ func (w *world) act(m *machine, d *Decision) {
 	w.actions[d.Action]++
 	switch d.Action {
 	case Wait:
+	case Compare:
+		for id, window := range d.Windows {
+			m.digests[id] = m.digest(window)
+		}
+	case CheckSpace:
+		m.spaceFor = d.Source.Bytes
 	case Fence:
 		m.fence = w.nextID()
 	case Replay:
@@ -156,6 +180,10 @@ func (w *world) act(m *machine, d *Decision) {
 		if m.unfit != "" {
 			w.files[d.Plan] = nil
 		}
+		if m.rotten != 0 && len(d.Plan.Fences) > 1 {
+			w.failure = fmt.Errorf("member %d spreads its corrupt row", m.id)
+		}
+		w.outliers = d.Outliers
 	case Fetch:
 		if source := w.machine(d.Plan.Source); w.connected(m, source) && source.runs == runsConversion && source.plan == d.Plan {
 			m.plan = d.Plan
@@ -164,6 +192,12 @@ func (w *world) act(m *machine, d *Decision) {
 		m.plan = nil
 	case Build:
 		m.built, m.plan, m.runs = m.plan, nil, runsKvd
+	case Disagree:
+		if !w.damaged {
+			w.failure = fmt.Errorf("member %d finds differences between intact members: %q", m.id, d.Differences)
+		}
+		w.outliers = d.Outliers
+		m.kill()
 	case Refuse, Leave:
 		m.kill()
 	}
@@ -190,7 +224,7 @@ func (w *world) work(m *machine, reconfigure bool) {
 
 // disturb injects one fault, or lets the operator act.
 func (w *world) disturb() {
-	switch m, n := w.pick(), w.rand.IntN(13); {
+	switch m, n := w.pick(), w.rand.IntN(14); {
 	case n < 1:
 		m.kill()
 	case n < 3:
@@ -210,6 +244,8 @@ func (w *world) disturb() {
 			m.unfit = "damaged"
 			m.startKvd()
 		}
+	case n < 12:
+		w.corrupt(m)
 	default:
 		w.startKvdEverywhere()
 	}
@@ -240,14 +276,19 @@ func (w *world) check() (built *Plan, err error) {
 		}
 		built = m.built
 	}
-	return built, nil
+	return built, w.failure
 }
 
 // complete starts kvd on every machine, and reports whether all members convert.
 func (w *world) complete() (bool, error) {
 	clear(w.cut)
 	w.startKvdEverywhere()
-	for range 3000 {
+	return w.finish()
+}
+
+// finish reports whether the members that run kvd --adopt-etcd convert.
+func (w *world) finish() (bool, error) {
+	for range 5000 {
 		w.work(w.pick(), false)
 		built, err := w.check()
 		if err != nil || built != nil && len(without(built.Members, func(id uint64) bool { return w.machine(id).runs == runsKvd })) == 0 {
@@ -258,9 +299,10 @@ func (w *world) complete() (bool, error) {
 }
 
 // settleEtcd returns all members to etcd, with --force if necessary, and lets them catch up.
+// The operator replaces corrupt data.
 func (w *world) settleEtcd() {
 	for _, m := range w.machines {
-		m.plan = nil
+		m.plan, m.rotten = nil, 0
 		m.backToEtcd()
 	}
 	for range 100 {
@@ -282,7 +324,7 @@ func (w *world) needsUnfitLog() bool {
 }
 
 func simulate(seed uint64, actions map[Action]int) error {
-	w := newWorld(seed, actions)
+	w := newWorld(seed, 1, actions)
 	reconfigure, calm := w.rand.IntN(2) == 0, 5+w.rand.IntN(60)
 	for step := range 1500 {
 		w.work(w.pick(), reconfigure)
@@ -294,8 +336,8 @@ func simulate(seed uint64, actions map[Action]int) error {
 		}
 	}
 	done, err := w.complete()
-	if built, _ := w.check(); !done && err == nil && (w.reconfigured || w.needsUnfitLog()) && built == nil {
-		// Only etcd can complete a membership change, or repair its log.
+	if built, _ := w.check(); !done && err == nil && (w.reconfigured || w.damaged || w.needsUnfitLog()) && built == nil {
+		// Only etcd can complete a membership change, or repair its data.
 		w.settleEtcd()
 		done, err = w.complete()
 	}
@@ -319,6 +361,7 @@ func TestConversionKeepsAcknowledgedWritesAndCompletes(t *testing.T) {
 func TestNoMemberFencesIfTheNewestLogIsUnfit(t *testing.T) {
 	voters := members([]uint64{1, 2})
 	other, unfit := &Report{Member: 1, LastIndex: 4, Voters: voters}, &Report{Member: 2, LastIndex: 5, Voters: voters, Unfit: "damaged"}
+	other.Digests, unfit.Digests = map[uint64]Digest{2: {}}, map[uint64]Digest{1: {}}
 	actions := func() []Action {
 		round := Round{Reports: map[uint64]*Report{1: other, 2: unfit}}
 		return []Action{Decide(other, round).Action, Decide(unfit, round).Action}
