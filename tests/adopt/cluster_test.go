@@ -74,8 +74,14 @@ func startEtcd(t *testing.T, release string, l layout) *cluster {
 	}
 	c.flags = slices.Concat(c.flags, []string{"--initial-cluster=" + strings.Join(initial, ","), "--bcrypt-cost=4"})
 	c.runEtcd(c.members...)
+	c.awaitConvertible()
+	return c
+}
+
+// awaitConvertible waits until no member's files have an obstacle.
+func (c *cluster) awaitConvertible() {
 	for _, m := range c.members {
-		testcluster.Eventually(t, func(ctx context.Context) error {
+		testcluster.Eventually(c, func(ctx context.Context) error {
 			info, err := etcddir.Inspect(ctx, c.paths(m))
 			if err != nil {
 				return err
@@ -87,7 +93,6 @@ func startEtcd(t *testing.T, release string, l layout) *cluster {
 			return info.Err()
 		})
 	}
-	return c
 }
 
 func (c *cluster) enableTLS() {
