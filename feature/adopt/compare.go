@@ -31,7 +31,7 @@ func (c *conversion) compare(windows map[uint64]plan.Window) {
 // member's database.
 func (c *conversion) checkSpaceFor(d plan.Decision) error {
 	info := *c.info
-	info.Bytes = d.Source.Bytes
+	info.Bytes, info.StoreBytes = d.Source.Bytes, d.Source.StoreBytes
 	if err := checkSpace(c.cfg, &info); err != nil {
 		return fmt.Errorf("the data comes from member %x, whose database has %d MiB: %w", d.Source.Member, info.Bytes>>20, err)
 	}
@@ -41,7 +41,7 @@ func (c *conversion) checkSpaceFor(d plan.Decision) error {
 
 func (c *conversion) logOutliers(d plan.Decision) {
 	if len(d.Outliers) > 0 {
-		c.log.Warn("adopting etcd: using the majority's data, because a member's database differs; check that member's disk",
+		c.log.Warn("adopting etcd: using the majority's data, because a member's database differs",
 			zap.String("members", describe(d.Outliers)), zap.Strings("differences", d.Differences))
 	}
 }

@@ -201,7 +201,8 @@ func (c *conversion) publish() {
 	c.report.Store(&plan.Report{
 		Cluster: c.info.ClusterID, Member: c.info.MemberID, Term: c.info.Term, LastTerm: c.info.LastTerm, LastIndex: c.info.LastIndex,
 		Members: convert(c.info.Members), Voters: convert(c.info.Voters), Unfit: c.unfit, Fence: c.dir.Record.Fence, Plan: c.dir.Record.Plan,
-		Removed: c.info.Removed, Data: c.info.Fingerprint.Data, Digests: c.digests, Bytes: c.info.Bytes, SpaceFor: c.spaceFor,
+		Removed: c.info.Removed, Data: c.info.Fingerprint.Data, Digests: c.digests,
+		Bytes: c.info.Bytes, StoreBytes: c.info.StoreBytes, SpaceFor: c.spaceFor,
 	})
 }
 

@@ -2,6 +2,7 @@ package adopt
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -10,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/feature/adopt/etcddir"
+	"github.com/kvd-io/kvd/feature/adopt/plan"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -34,7 +37,7 @@ func TestMajorityReplacesACorruptValue(t *testing.T) {
 	for _, m := range c.members {
 		got := must(c.serving(m).Get(testcluster.Context(t), "account", clientv3.WithSerializable()))(t)
 		require.Equal(t, "balance=1", string(got.Kvs[0].Value))
-		c.awaitLog(m, `check that member's disk","members":"m1 (`)
+		c.awaitLog(m, `database differs","members":"m1 (`)
 	}
 }
 
@@ -69,4 +72,48 @@ func TestDirectoryOfAnEarlierClusterIsNamed(t *testing.T) {
 	for _, m := range c.members {
 		c.requireUnfencedExit(m, "the data of m0 (")
 	}
+}
+
+// inspectPaused reads the files of a running member as a crash would leave them.
+func (c *cluster) inspectPaused(m *member) *etcddir.Info {
+	require.NoError(c, m.process.Process.Signal(syscall.SIGSTOP))
+	must(syscall.Wait4(m.process.Process.Pid, nil, syscall.WUNTRACED, nil))(c.T)
+	defer func() { require.NoError(c, m.process.Process.Signal(syscall.SIGCONT)) }()
+	return must(etcddir.Inspect(c.Context(), c.paths(m)))(c.T)
+}
+
+func TestIntactMembersAgreeWhereverTheyStop(t *testing.T) {
+	eachRelease(t, func(t *testing.T, release string) {
+		c := startEtcd(t, release, layout{members: 2, flags: []string{"--backend-batch-interval=10ms", "--election-timeout=3000"}})
+		c.startWorkload()
+		root := c.client("root")
+		var states [2][]*etcddir.Info
+		for i := range 16 {
+			ctx := testcluster.Context(t)
+			revision := must(root.Put(ctx, "compacted", "", clientv3.WithIgnoreValue()))(t).Header.Revision
+			switch i % 5 {
+			case 1:
+				must(root.Compact(ctx, revision-1))(t)
+			case 3:
+				must(root.RoleAdd(ctx, fmt.Sprint("role", i)))(t)
+			}
+			states[i%2] = append(states[i%2], c.inspectPaused(c.members[i%2]))
+		}
+		voters := []plan.Member{{ID: 0}, {ID: 1}}
+		for _, a := range states[0] {
+			for _, b := range states[1] {
+				infos, round := []*etcddir.Info{a, b}, plan.Round{Reports: map[uint64]*plan.Report{}}
+				for id, info := range infos {
+					round.Reports[uint64(id)] = &plan.Report{
+						Member: uint64(id), LastTerm: info.LastTerm, LastIndex: info.LastIndex, Members: voters, Voters: voters, Data: info.Fingerprint.Data,
+					}
+				}
+				for id, r := range round.Reports {
+					r.Digests = map[uint64]plan.Digest{1 - id: infos[id].Fingerprint.Digest(plan.Decide(r, round).Windows[1-id])}
+				}
+				d := plan.Decide(round.Reports[0], round)
+				require.Equal(t, plan.Fence, d.Action, "%q\n%+v\n%+v", d.Differences, a.Fingerprint.Data, b.Fingerprint.Data)
+			}
+		}
+	})
 }

@@ -33,9 +33,11 @@ type Report struct {
 	Data    Data     `json:"data"`
 	// Digests holds the member's side of its comparison with each other voter, by that voter's ID.
 	Digests map[uint64]Digest `json:"digests,omitempty"`
-	// Bytes is the approximate size of the file that a replay of the member's log writes. SpaceFor
-	// is the size of a file that the member has found enough disk space to convert.
-	Bytes    int64 `json:"bytes"`
+	// Bytes and StoreBytes estimate the sizes of the file that a replay of the member's log writes,
+	// and of the stores that are built from it.
+	Bytes      int64 `json:"bytes"`
+	StoreBytes int64 `json:"store_bytes"`
+	// SpaceFor is the Bytes of a source for which the member has found enough disk space.
 	SpaceFor int64 `json:"space_for,omitempty"`
 	// Unfit says why the member's log cannot be replayed, and what to do. Such a member can still
 	// take the data from a member whose log is at least as up to date.
