@@ -24,7 +24,7 @@ type etcdState struct {
 	restored []uint64
 	// rotten is the revision of a corrupt row, or 0.
 	rotten int
-	// unread is the number of entries that a conversion does not read, because the database has them.
+	// unread is the number of entries at the start of the log that a conversion does not read.
 	unread int
 }
 

@@ -302,6 +302,9 @@ func (w *world) finish() (bool, error) {
 // The operator replaces corrupt data.
 func (w *world) settleEtcd() {
 	for _, m := range w.machines {
+		if n := len(w.acknowledged); len(m.log) >= n && sameEntry(m.log[n-1], w.acknowledged[n-1]) {
+			m.commit = n // a leader that has removed itself announces the commit before it exits
+		}
 		m.plan, m.rotten = nil, 0
 		m.backToEtcd()
 	}
