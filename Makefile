@@ -228,6 +228,12 @@ test-kubernetes-real: build kubernetes-image ## Test the Helm chart in a local K
 	go test -c -o .tools/kubernetes/chart.test ./tests/chart
 	KVD_TEST_CHART=$(CURDIR)/packaging/helm/kvd tests/chart/node.sh .tools/kubernetes/chart.test -test.v -test.parallel 3 -test.timeout 9m $(ARGS)
 
+.PHONY: test-kubeadm
+test-kubeadm: export KVD_TEST_ETCDS := $(CURDIR)/.tools/etcd
+test-kubeadm: build .tools/etcd/3.6/etcd ## Replace etcd under real kubeadm, back up, upgrade, restore and go back. Needs root and containerd.
+	go test -c -o .tools/kubernetes/kubeadm.test ./tests/kubeadm
+	KVD_NODE_FIRST=$(CURDIR)/tests/kubeadm/first.sh tests/chart/node.sh .tools/kubernetes/kubeadm.test -test.v -test.timeout 10m
+
 # The flags match those of make test RACE=1, so both use the same compiled packages.
 .PHONY: build-race
 build-race: LDFLAGS += -X $(MODULE)/internal/invariants.stalls=on

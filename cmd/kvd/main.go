@@ -155,6 +155,13 @@ func serve(p *invocation, cfg *config.Config) int {
 		zap.String("etcd-version", version.Etcd()), zap.String("kvd-version", version.Version),
 		zap.String("git-sha", version.Commit), zap.String("name", cfg.Name), zap.String("data-dir", cfg.DataDir),
 		zap.String("config-file", cfg.File))
+	if err := checkService(cfg, fileExists); err != nil {
+		failedToStart(p.stderr, logger, err)
+		return exitUsage // systemd must not retry
+	}
+	if err := checkNewDirectory(cfg); err != nil {
+		return failedToStart(p.stderr, logger, err)
+	}
 	serving, stopServing := context.WithCancel(context.Background())
 	defer stopServing()
 	if err := prepareProcess(serving, p.environ, cfg); err != nil {

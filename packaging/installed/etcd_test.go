@@ -33,6 +33,12 @@ func TestDropInReplacesEtcdServiceAndGoesBack(t *testing.T) {
 	m.must("systemctl", "daemon-reload")
 	m.must("systemctl", "start", "etcd")
 	m.install(made(t, "KVD_TEST_DEB"))
+	requireServiceRefused := func() {
+		_, err := m.run("systemctl", "restart", "kvd")
+		require.Error(t, err)
+		require.Equal(t, "failed\n", m.must("systemctl", "show", "--property", "ActiveState", "--value", "kvd"), "systemd must not retry")
+	}
+	requireServiceRefused()
 	m.must("kvctl", "put", "hello", "etcd")
 	members := m.must("kvctl", "member", "list")
 	follow := func(text string) { m.must("bash", "-euc", block(t, "docs/replace-etcd.md", text)) }
@@ -52,6 +58,7 @@ func TestDropInReplacesEtcdServiceAndGoesBack(t *testing.T) {
 	require.Equal(t, "hello\nkvd\n", m.must("kvctl", "get", "hello"))
 
 	m.must("systemctl", "stop", "etcd")
+	requireServiceRefused()
 	m.must("runuser", "-u", "etcd", "--", "bash", "-euc", block(t, "docs/replace-etcd.md", "adopt undo"))
 	follow("rm /etc/systemd")
 	m.must("systemctl", "start", "etcd")
@@ -66,7 +73,7 @@ func TestEtcdImageRunsKvdUnderEtcdsNames(t *testing.T) {
 	image, data := e.load(archive), t.TempDir()
 	require.NoError(t, os.Chmod(data, 0o700))
 	e.must("podman", "run", "--detach", "--name", "one", "--network", "host", "--volume", data+":/var/lib/etcd", image,
-		"etcd", "--adopt-etcd", "--data-dir=/var/lib/etcd")
+		"etcd", "--data-dir=/var/lib/etcd")
 	require.Eventually(t, func() bool {
 		_, err := e.run("podman", "exec", "one", "etcdctl", "endpoint", "health")
 		return err == nil

@@ -8,6 +8,8 @@
 # or reach its network, and all its processes exit with the first one. Its API server stores its data
 # in a kvd tenant. The script requires root, and installs what is missing: containerd, runc and the
 # CNI plugins from Debian, and Kubernetes from conda-forge.
+#
+# KVD_NODE_FIRST names a script that starts Kubernetes in another way, in place of node/first.sh.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 home=$PWD/.tools/kubernetes
@@ -44,17 +46,11 @@ see https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.
 
 # Builds the sandbox image, whose only program holds a pod's namespaces open.
 make_pause_image() {
-  local dir=$home/pause layer
   [ ! -e "$home/images/pause.tar" ] || return 0
-  rm -rf "$dir" && mkdir -p "$dir/root" "$home/images"
-  CGO_ENABLED=0 go build -trimpath -buildvcs=false -o "$dir/root/pause" ./tests/chart/pause
-  tar -C "$dir/root" --owner=0 --group=0 -cf "$dir/layer.tar" pause
-  layer=$(sha256sum <"$dir/layer.tar" | cut -d' ' -f1)
-  cat >"$dir/config.json" <<END
-{"architecture": "$(go env GOARCH)", "os": "linux", "config": {"Cmd": ["/pause"]}, "rootfs": {"type": "layers", "diff_ids": ["sha256:$layer"]}}
-END
-  echo '[{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["layer.tar"]}]' >"$dir/manifest.json"
-  tar -C "$dir" -cf "$home/images/pause.tar" manifest.json config.json layer.tar
+  mkdir -p "$home/images"
+  CGO_ENABLED=0 go build -trimpath -buildvcs=false -o "$home/sandbox/pause" ./tests/chart/pause
+  tests/chart/node/image.sh "$home/sandbox" pause localhost/pause:1 >"$home/pause.tar"
+  mv "$home/pause.tar" "$home/images/"
 }
 
 controllers="cpu cpuacct cpuset memory devices freezer blkio pids systemd"
@@ -90,7 +86,6 @@ flock 9 # one node at a time
 install_programs
 why=$(tests/chart/machine.sh) || fail "$why"
 make_pause_image
-[ -n "$(ls "$home"/images/kvd-*.tar 2>/dev/null)" ] || fail "the image of kvd is missing: make kubernetes-image"
 
 state=$home/state
 clean() {
@@ -107,7 +102,7 @@ code=0
 setpriv --pdeathsig KILL bash -c '
   for controller in '"$controllers"'; do echo $$ >/sys/fs/cgroup/$controller/$KVD_NODE_GROUP/cgroup.procs; done
   exec unshare --cgroup --mount --pid --net --uts --ipc --fork --kill-child --mount-proc --propagation private \
-    "$KVD_NODE_FILES/first.sh" "$@"' bash "$@" 9>&- || code=$?
+    "${KVD_NODE_FIRST:-$KVD_NODE_FILES/first.sh}" "$@"' bash "$@" 9>&- || code=$?
 # Wait for the node's last processes to exit.
 for _ in $(seq 50); do
   [ -z "$(cat /sys/fs/cgroup/pids/kvd-node-$$/cgroup.procs)" ] && break

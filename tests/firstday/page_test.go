@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,17 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/docpage"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// page holds the command blocks of a Markdown file.
-type page struct {
-	blocks []string
-	// pending holds the sh blocks that no test has used yet.
-	pending map[string]bool
-}
-
-var codeBlock = regexp.MustCompile("(?s)```(\\w*)\n(.*?) *```")
 
 // readFile reads a file of the repository.
 func readFile(t *testing.T, path string) string {
@@ -34,43 +25,15 @@ func readFile(t *testing.T, path string) string {
 	return string(content)
 }
 
-func readPage(t *testing.T, path string) *page {
+func readPage(t *testing.T, path string) *docpage.Page {
 	t.Helper()
-	return parsePage(readFile(t, path))
-}
-
-func parsePage(content string) *page {
-	p := &page{pending: map[string]bool{}}
-	for _, match := range codeBlock.FindAllStringSubmatch(content, -1) {
-		language, block := match[1], match[2]
-		if language == "sh" {
-			p.pending[block] = true
-		}
-		// A block without a language holds commands, unless it is a transcript with a prompt.
-		if language == "sh" || language == "" && !strings.HasPrefix(strings.TrimSpace(block), "$") {
-			p.blocks = append(p.blocks, block)
-		}
-	}
-	return p
-}
-
-// block returns the first block that contains text.
-func (p *page) block(t *testing.T, text string) string {
-	t.Helper()
-	for _, block := range p.blocks {
-		if strings.Contains(block, text) {
-			delete(p.pending, block)
-			return block
-		}
-	}
-	t.Fatalf("the page has no commands with %q", text)
-	return ""
+	return docpage.Parse(readFile(t, path))
 }
 
 // guide runs the command blocks of one documentation page in a shell.
 type guide struct {
 	t    *testing.T
-	page *page
+	page *docpage.Page
 	sh   *shell
 	// replacements are pairs of an example value in the page and the test's value for it.
 	replacements []string
@@ -79,7 +42,7 @@ type guide struct {
 // openGuide reads the page docs/name, or the sections of the task with that name. Unlike follow, it
 // does not require that all blocks are run.
 func openGuide(t *testing.T, name string, sh *shell, replacements []string) *guide {
-	return &guide{t: t, page: parsePage(guideText(t, name)), sh: sh, replacements: replacements}
+	return &guide{t: t, page: docpage.Parse(guideText(t, name)), sh: sh, replacements: replacements}
 }
 
 // follow tests the page docs/name in a subtest, by calling steps to run the page's commands. The
@@ -89,7 +52,7 @@ func follow(t *testing.T, name string, sh *shell, replacements []string, steps f
 	passed := t.Run(name, func(t *testing.T) {
 		g := openGuide(t, name, sh, replacements)
 		steps(t, g)
-		for block := range g.page.pending {
+		for block := range g.page.Pending {
 			t.Errorf("no test runs this block of %s:\n%s", name, block)
 		}
 	})
@@ -110,7 +73,7 @@ func (g *guide) needs(program string) {
 // by the test's values.
 func (g *guide) commands(text string) string {
 	g.t.Helper()
-	return strings.NewReplacer(g.replacements...).Replace(g.page.block(g.t, text))
+	return strings.NewReplacer(g.replacements...).Replace(g.page.Block(g.t, text))
 }
 
 // run runs the code block that contains text. The block must succeed, and run returns its standard
@@ -153,7 +116,7 @@ func (g *guide) start(text string) *job {
 // clients. Stopping the returned job stops the members with the commands from docs/cluster.md.
 func (g *guide) startMembers(commands string) *job {
 	g.t.Helper()
-	stop := readPage(g.t, "docs/cluster.md").block(g.t, "kill %1")
+	stop := readPage(g.t, "docs/cluster.md").Block(g.t, "kill %1")
 	// If the test process dies, the kernel kills only the shell. Start each member with a
 	// parent-death signal, so that it dies with the shell.
 	const kvd = `kvd() { if type setpriv >/dev/null; then exec setpriv --pdeathsig KILL kvd "$@"; else exec kvd "$@"; fi; }`

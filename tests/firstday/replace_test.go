@@ -53,7 +53,7 @@ func (n *controlPlane) restart() {
 }
 
 // TestReplaceEtcdGuideOnControlPlaneNodes runs the commands of docs/replace-etcd.md for kubeadm,
-// and each of the ways back.
+// and each of the ways back. tests/kubeadm runs the commands that need a kubelet.
 func TestReplaceEtcdGuideOnControlPlaneNodes(t *testing.T) {
 	etcd, etcdutl := testcluster.EtcdRelease(t, "3.6")
 	t.Parallel()
@@ -94,7 +94,8 @@ func TestReplaceEtcdGuideOnControlPlaneNodes(t *testing.T) {
 	}
 	awaitReady := func(n *controlPlane) { require.NoError(t, n.WaitReady(testcluster.Context(t))) }
 	startKvd := func(n *controlPlane) {
-		n.run("etcd.kvd.yaml")
+		n.run("> etcd.kvd.yaml")
+		n.run("mv /etc/kubernetes/etcd.kvd.yaml")
 		n.restart()
 	}
 	startEtcd := func(n *controlPlane) {

@@ -47,7 +47,7 @@ func TestTasksCoverAllCommandsOfTheirPages(t *testing.T) {
 		}
 	}
 	for name := range pages {
-		for block := range readPage(t, "docs/"+name).pending {
+		for block := range readPage(t, "docs/"+name).Pending {
 			if !strings.Contains(covered, block) {
 				t.Errorf("no task has this block of docs/%s:\n%s", name, block)
 			}

@@ -38,8 +38,8 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 		newBackupStartCommand(global),
 		&cobra.Command{
 			Use: "status", Short: "Shows the backup's target, progress, restorable window and problems", Args: cobra.NoArgs,
-			Long: "Shows the backup's target, progress, restorable window and problems. It exits with 1 if the backup of a tenant\n" +
-				"is missing or failing, unless the setting backup-tenants is off.",
+			Long: "Shows the backup's target, progress, restorable window and problems. It exits with 1 if the backup is failing\n" +
+				"or at least a minute behind, or if the backup of a tenant is missing or failing, unless the setting backup-tenants is off.",
 			RunE: func(cmd *cobra.Command, _ []string) error { return showBackup(cmd, global) },
 		},
 		&cobra.Command{
@@ -201,11 +201,32 @@ func showBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 	if err := b.print(cmd, global.OutputFormat); err != nil {
 		return err
 	}
+	if err := b.failure(); err != nil {
+		return err
+	}
 	if len(b.TenantProblems) > 0 {
 		return fmt.Errorf("the backup of %s is missing or failing. Fix the cause, or leave all tenants out with: kvctl backup start URL --tenants=false",
 			output.OneLine(backupclient.DescribeTenants(slices.Sorted(maps.Keys(b.TenantProblems)))))
 	}
 	return b.unlisted
+}
+
+// maxLagSeconds is the lag from which a backup counts as failing, as in `kvctl status`.
+const maxLagSeconds = 60
+
+// failure returns why the backup does not store the cluster's changes, or nil. The error of a
+// member does not count once another member has taken over.
+func (b *backupStatus) failure() error {
+	const advice = "See docs/backup.md#troubleshooting"
+	switch m := b.writer(); {
+	case m != nil && m.Error != "":
+		return fmt.Errorf("the backup is failing: %s reports: %s. %s", output.OneLine(m.Member), output.OneLine(m.Error), advice)
+	case m != nil && m.BehindSeconds >= maxLagSeconds:
+		return fmt.Errorf("the backup is %s behind. %s", output.FormatSeconds(m.BehindSeconds), advice)
+	case b.AlsoIncluded != nil:
+		return b.AlsoIncluded.failure()
+	}
+	return nil
 }
 
 func (b *backupStatus) print(cmd *cobra.Command, format string) error {

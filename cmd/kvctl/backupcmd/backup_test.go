@@ -90,3 +90,13 @@ func TestBackupStatusClaimsNothingAboutUnseenFiles(t *testing.T) {
 		require.NotRegexp(t, "nothing can be restored|revision 0", out.String())
 	}
 }
+
+func TestBackupStatusFailsUnlessChangesAreStored(t *testing.T) {
+	stuck := backupMember{Member: "m1", Writing: true, BehindSeconds: 5, Error: "there is no directory"}
+	failing := &backupStatus{Members: []backupMember{stuck}}
+	require.ErrorContains(t, failing.failure(), "m1 reports: there is no directory")
+	require.Error(t, (&backupStatus{AlsoIncluded: failing}).failure())
+	require.ErrorContains(t, (&backupStatus{Members: []backupMember{{Writing: true, BehindSeconds: 60}}}).failure(), "behind")
+	require.NoError(t, (&backupStatus{Members: []backupMember{stuck, {Member: "m2", Writing: true}}}).failure())
+	require.NoError(t, (&backupStatus{}).failure())
+}

@@ -1,0 +1,2 @@
+// Package docpage reads the code blocks of the manual's pages, so that tests can run them.
+package docpage
