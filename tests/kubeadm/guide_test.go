@@ -53,7 +53,7 @@ func TestGuideConvertsBacksUpUpgradesRestoresAndGoesBack(t *testing.T) {
 // requireWritten checks that the API server accepts a write, and has all acknowledged ones.
 func (o *operator) requireWritten(step string) {
 	o.await("kubectl --request-timeout 5s create configmap done-" + step + "-$RANDOM")
-	names := o.run(`kubectl get configmaps -o jsonpath='{.items[*].metadata.name}'`)
+	names := o.await(`kubectl get configmaps -o jsonpath='{.items[*].metadata.name}'`)
 	require.Subset(o.t, strings.Fields(names), o.written)
 	o.written = strings.Fields(names)
 }
@@ -85,7 +85,7 @@ func (o *operator) convert() {
 
 	w := startWriter(o.t, "convert")
 	last.start("kvd")
-	o.follow(o.replace, "kill -KILL $kvd")
+	o.follow(o.replace, "kill -KILL $etcd")
 	o.awaitPod("grep adopt-etcd $pod/cmdline")
 	o.requireWritten("converted")
 	o.written = append(o.written, w.stop(o.t)...)
