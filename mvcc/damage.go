@@ -50,9 +50,9 @@ func (s *Store) backgroundError(err error) {
 	switch err = diskError("background work", err); {
 	case errors.Is(err, ErrCorrupt):
 		s.reportCorruption(err)
-	case errors.Is(err, syscall.ENOSPC):
+	case errors.Is(err, syscall.ENOSPC) && !s.importing:
 		// The disk is full. Pebble has discarded its partial output and will retry.
-		// diskfs.NewRetrying makes the retry wait for disk space.
+		// diskfs.NewRetrying makes the retry wait for disk space. An import fails instead.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		// The flush was canceled because a cleanup of the revision index replaced rows in its key
 		// range (a Pebble excise). That is harmless, because Pebble retries the flush.

@@ -78,17 +78,22 @@ func (e *Engine) Discard(dir string) error {
 		}
 	}
 	for _, s := range stores {
-		// Only the first damage and the first failure are reported, so this suppresses both.
-		s.damage.CompareAndSwap(nil, &errDiscarded)
-		if s.failed.CompareAndSwap(nil, &errDiscarded) {
-			close(s.failing)
-		}
+		s.markDiscarded()
 		s.openFiles.revoke()
 	}
 	if err := e.removeDataFiles(dir); err != nil {
 		return fmt.Errorf("mvcc: discard %s: %w", dir, err)
 	}
 	return nil
+}
+
+// markDiscarded fails the store silently. Only the first damage and the first failure are reported,
+// so later ones are suppressed too.
+func (s *Store) markDiscarded() {
+	s.damage.CompareAndSwap(nil, &errDiscarded)
+	if s.failed.CompareAndSwap(nil, &errDiscarded) {
+		close(s.failing)
+	}
 }
 
 // nearWriteStall reports whether the store's pending flushes could fill level 0 up to its limit.

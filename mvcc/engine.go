@@ -45,6 +45,8 @@ type EngineOptions struct {
 	// memtable budget. It is for tests that run these steps explicitly.
 	NoBackground bool
 
+	// importMemtable is set by DeferCompactions.
+	importMemtable int64
 	// fatal lets tests intercept the process exit that follows an unrecoverable Pebble error, such
 	// as a failed manifest write.
 	fatal func(msg string)

@@ -26,6 +26,8 @@ type Store struct {
 	seed atomic.Bool
 	// importing is true if an Import writes the store. Imports do not maintain key counts.
 	importing bool
+	// importMemtable is the memtable size of such a store, in bytes.
+	importMemtable uint64
 	// current is the Pebble database in use, with its in-memory state. It is nil once the store is
 	// closed.
 	current atomic.Pointer[generation]

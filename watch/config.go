@@ -90,6 +90,10 @@ type Config struct {
 	// after the read.
 	AwaitTurn func(context.Context) (release func(), err error)
 
+	// Compacted returns the compaction revision that this member has applied. New watches are
+	// checked against it while the sequencer is unreachable. The replicas cannot do that, because
+	// they retain compacted history. If nil, nothing counts as compacted in that time.
+	Compacted func() int64
 	// Peers connects to other members, which stream the events of shards that have no replica on
 	// this member. If nil, only keys with a local replica are served.
 	Peers Peers
@@ -143,6 +147,9 @@ const (
 func (c *Config) setDefaults() {
 	if c.Logger == nil {
 		c.Logger = zap.NewNop()
+	}
+	if c.Compacted == nil {
+		c.Compacted = func() int64 { return 0 }
 	}
 	if c.RingBytes <= 0 {
 		c.RingBytes = defaultRingBytes

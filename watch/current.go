@@ -73,7 +73,7 @@ func (h *Hub) querySequencer(ctx context.Context) (reading, error) {
 	if err := ctx.Err(); err != nil {
 		return reading{}, err
 	}
-	return reading{revision: h.seen.Load()}, nil
+	return reading{revision: h.seen.Load(), compacted: h.cfg.Compacted()}, nil
 }
 
 // Batch calls handle, which passes requests to Create, Cancel and Progress. The client must have

@@ -65,6 +65,8 @@ func (r *checkReport) warn(setting, format string, args ...any) {
 // member adds the member's identity to the report. The identity comes from the data directory or,
 // if the directory is new, from the configuration.
 func (r *checkReport) member(cfg *config.Config) {
+	r.wrong("config-file", checkService(cfg, fileExists))
+	r.wrong("data-dir", checkNewDirectory(cfg))
 	if cfg.AdoptEtcd && r.adoption(cfg) {
 		return
 	}

@@ -36,6 +36,8 @@ const (
 	// A member repeats whom it waits for after remindEvery, and logs the progress of a long step
 	// after progressEvery.
 	remindEvery, progressEvery = 30 * time.Second, 5 * time.Second
+	// startBytes is the disk space that a member needs to start, in addition to its stores.
+	startBytes = 16 << 20
 )
 
 // Run converts the data directory if it has etcd's data and --adopt-etcd is set. It returns once a
@@ -75,6 +77,10 @@ type conversion struct {
 	dir    *files.Dir
 	walDir string
 	info   *etcddir.Info
+	// trial describes the file of a replay before the fence, or is nil.
+	trial *etcddir.Replayed
+	// intact is set if this process has computed or verified the snapshot file's checksum.
+	intact bool
 	// unfit says why the log cannot be replayed, or is empty.
 	unfit string
 	peers *peers
@@ -120,6 +126,10 @@ func (c *conversion) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer lock.Release()
+	if err := c.dir.DiscardTrial(); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.dir.DiscardTrial()) }()
 	stopProbes, err := serveProbes(c.cfg)
 	if err != nil {
 		return err
@@ -171,17 +181,17 @@ func (c *conversion) inspect(ctx context.Context) (err error) {
 }
 
 // tryReplay returns why the log cannot be replayed, or "". It replays the log only if it must,
-// because that adds to the time without writes.
+// or if this member is the only possible source, because a replay that is not used takes time.
 func (c *conversion) tryReplay(ctx context.Context) (unfit string, err error) {
-	if c.info.Hole != "" || !c.info.MayBeStricter || c.dir.Record.Plan != nil {
+	if c.info.Hole != "" || !c.info.MayBeStricter && len(c.info.Voters) > 1 || c.dir.Record.Plan != nil {
 		return c.info.Hole, nil
 	}
-	err = c.dir.Try(func(file string) error {
-		_, err := c.replayTo(ctx, file)
+	err = c.dir.Try(func(file string) (err error) {
+		c.trial, err = c.replayTo(ctx, file)
 		return err
 	})
 	if errors.Is(err, etcddir.ErrStricter) {
-		return err.Error(), nil
+		return err.Error(), c.dir.DiscardTrial()
 	}
 	return "", err
 }
@@ -255,12 +265,18 @@ func (c *conversion) follow(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-func (c *conversion) replay(ctx context.Context, plan *plan.Plan) error {
+func (c *conversion) replay(ctx context.Context, plan *plan.Plan) (err error) {
 	c.log.Info("adopting etcd: replaying the log")
-	done, err := c.replayTo(ctx, c.dir.Snapshot())
+	done := c.trial
+	if done != nil {
+		err = c.dir.KeepTrial()
+	} else {
+		done, err = c.replayTo(ctx, c.dir.Snapshot())
+	}
 	if err != nil {
 		return err
 	}
+	c.trial, c.intact = nil, true
 	plan.SHA256, plan.Size = done.SHA256, done.Size
 	return c.dir.StorePlan(plan)
 }
@@ -268,6 +284,10 @@ func (c *conversion) replay(ctx context.Context, plan *plan.Plan) error {
 // fetch returns an error only if the local disk fails. The next round repeats a failed transfer.
 func (c *conversion) fetch(ctx context.Context, plan *plan.Plan) error {
 	c.log.Info("adopting etcd: fetching the data", zap.String("source", fmt.Sprintf("%x", plan.Source)), zap.Int64("bytes", plan.Size))
+	c.trial = nil
+	if err := c.dir.DiscardTrial(); err != nil {
+		return err
+	}
 	err := c.peers.fetch(ctx, plan, c.dir.Snapshot())
 	if errors.Is(err, errTransfer) {
 		c.log.Warn("adopting etcd: failed to fetch the data; retrying", zap.Error(err))
@@ -277,6 +297,7 @@ func (c *conversion) fetch(ctx context.Context, plan *plan.Plan) error {
 	if err != nil {
 		return err
 	}
+	c.intact = true
 	return c.dir.StorePlan(plan)
 }
 
@@ -293,10 +314,11 @@ func (c *conversion) build(ctx context.Context, plan *plan.Plan) error {
 		init.Members = append(init.Members,
 			&kvdpb.Member{Id: m.ID, Name: m.Name, PeerUrls: m.PeerURLs, Replica: uint64(i) + 1, Votes: i < clusterstate.MaxVoters})
 	}
-	restored, err := backup.RestoreInPlace(ctx,
-		backup.RestoreConfig{File: c.dir.Snapshot(), DataDir: c.cfg.DataDir, WALDir: c.walDir, Logger: c.log}, init, c.info.MemberID)
+	restored, err := backup.RestoreInPlace(ctx, backup.RestoreConfig{
+		File: c.dir.Snapshot(), SkipHashCheck: c.intact || plan.SHA256 == nil, DataDir: c.cfg.DataDir, WALDir: c.walDir, Logger: c.log,
+	}, init, c.info.MemberID)
 	if err != nil {
-		return err
+		return fmt.Errorf("build the store: %w; once the cause is resolved, start kvd again to resume the conversion", err)
 	}
 	err = store.WriteIdentity(datadir.Identity{
 		ClusterID: datadir.ID(c.info.ClusterID), MemberID: datadir.ID(c.info.MemberID), Name: c.cfg.Name,
@@ -408,15 +430,26 @@ func checkWALDir(cfg *config.Config, wal string) error {
 	return nil
 }
 
-// checkSpace requires space for the snapshot file and for the store, which is at most as large.
+// checkSpace requires space for the stores and the snapshot file. The member's first compactions
+// rewrite the stores in the space that the file leaves.
 func checkSpace(cfg *config.Config, info *etcddir.Info) error {
-	disks, err := space.Measure(cfg.DataDir)
-	if err != nil || len(disks) == 0 {
+	need := info.StoreBytes + max(info.Bytes, info.StoreBytes) - files.TrialBytes(cfg.DataDir)
+	err := checkFree(cfg, cfg.DataDir, need, "free some space, or compact and defragment etcd")
+	if err == nil && cfg.WALDir != "" {
+		err = checkFree(cfg, cfg.WALDir, 0, "free some space for --wal-dir")
+	}
+	return err
+}
+
+// checkFree requires that a member can start once need bytes have been written to a directory.
+func checkFree(cfg *config.Config, dir string, need int64, advice string) error {
+	disks, err := space.Measure(dir)
+	if err != nil {
 		return err
 	}
-	if need := 2*info.Bytes + space.ReserveOf(disks[0], cfg.DiskReserveBytes); disks[0].Free < need {
-		return fmt.Errorf("the conversion needs %d MiB of free disk space in %q, and %d MiB are free: free some space, or defragment etcd",
-			need>>20+1, cfg.DataDir, disks[0].Free>>20)
+	need += startBytes + space.ReserveOf(disks[0], cfg.DiskReserveBytes)
+	if disks[0].Free < need {
+		return fmt.Errorf("the conversion needs %d MiB of free disk space in %q, and %d MiB are free: %s", need>>20+1, dir, disks[0].Free>>20, advice)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 // wallClockFiles may call UnixNano, because they report or store the time of day.
 var wallClockFiles = []string{
+	"feature/adopt/etcddir/v2.go",
 	"feature/diagnostics/usage/journal.go",
 	"feature/diagnostics/usage/heat.go",
 	"feature/migrate/proxy/clients.go",

@@ -48,6 +48,7 @@ func (c *Cluster) openShards() (err error) {
 		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Quarantined: c.Quarantined,
 		ProgressInterval: c.Config.WatchProgressNotifyInterval, RingBytes: c.WatchRingBytes, Memory: c.Memory,
 		AwaitTurn: c.Admission.AwaitStreamRead, Election: c.Config.ElectionTimeout, Logger: c.Log.Named("watch"),
+		Compacted: func() int64 { return c.Placement.View().CompactRevision },
 	})
 	c.OnClose(c.Hub.Close)
 	c.Hub.RegisterFeed(c.Mesh.Registrar())

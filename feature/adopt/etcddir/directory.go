@@ -112,6 +112,13 @@ func (d *directory) followCluster(stores []numberedFile) error {
 		}
 	}
 	d.addVoters()
+	// etcd 3.4 records neither a commit index nor a consistent index for a removal. A restored
+	// database can list current members as removed, so the log must agree.
+	for _, id := range d.db.membership.Removed {
+		if d.cluster.removed[id] {
+			delete(d.voters, id)
+		}
+	}
 	return nil
 }
 

@@ -30,6 +30,10 @@ type Info struct {
 	LastIndex uint64 `json:"last_index"`
 	// Members is the configuration after the last entry, ordered by ID.
 	Members []Member `json:"members"`
+	// Removed holds the IDs of the members whose removal is committed.
+	Removed []uint64 `json:"removed,omitempty"`
+	// Fingerprint is empty if the member is the only voter.
+	Fingerprint *Fingerprint `json:"-"`
 	// Voters holds the voters of the last committed configuration and of all later ones, ordered
 	// by ID.
 	Voters []Member `json:"voters"`
@@ -106,7 +110,7 @@ func inspect(ctx context.Context, p Paths) (*Info, error) {
 		return nil, err
 	}
 	build := d.newPreflight()
-	if err := validateRows(ctx, d.db.path, build); err != nil {
+	if err := validateRows(ctx, d.db.path, build, d.fingerprint(info)); err != nil {
 		if after, statErr := os.Stat(d.db.path); ctx.Err() != nil || statErr != nil || after.ModTime().Equal(before.ModTime()) {
 			return nil, err
 		}
@@ -135,6 +139,11 @@ func (d *directory) describe() *Info {
 			obstacle("%s", info.Hole)
 		} else {
 			info.Warnings = append(info.Warnings, h.describe()+"; the conversion succeeds only if another member has the later records")
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.removed)) {
+		if _, votes := d.voters[id]; !votes {
+			info.Removed = append(info.Removed, id)
 		}
 	}
 	if c.removed[info.MemberID] {

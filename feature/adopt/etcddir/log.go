@@ -141,6 +141,7 @@ func (l *raftLog) append(raw *raftpb.Entry) error {
 	if err != nil {
 		return fmt.Errorf("entry %d: %w", raw.GetIndex(), err)
 	}
+	e.trace = traceOf(raw, e.request)
 	if e.index <= l.applied {
 		e.request = nil
 	}
@@ -223,6 +224,8 @@ type entry struct {
 	cluster *pb.InternalRaftRequest
 	change  *raftpb.ConfChange
 	v2      *v2Request
+	// trace is set for every entry.
+	trace trace
 }
 
 // The field numbers of InternalRaftRequest. etcd 3.7 no longer declares the first.
