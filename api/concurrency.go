@@ -169,6 +169,10 @@ func (s *concurrencyServer) Observe(req *v3electionpb.LeaderRequest, stream grpc
 		// too.
 		err = wait.Err()
 	}
+	if err == nil {
+		// Observe also hides why its watch has ended, for example because of a migration.
+		_, err = c.Get(wait, string(req.Name)+"/", clientv3.WithCountOnly())
+	}
 	return restoreStatus(wait, err)
 }
 

@@ -49,6 +49,16 @@ type Leases interface {
 	Revoke(ctx context.Context, id int64) (revision int64, err error)
 }
 
+// Replacement reports whether a migration has replaced this cluster with another one.
+type Replacement interface {
+	// Replaced returns the error for clients if this member knows of a replacement. It does not
+	// block.
+	Replaced() error
+	// CheckRead fails unless the cluster was not yet replaced when the call began, or the client
+	// accepts stale data. It may have to contact other members.
+	CheckRead(ctx context.Context) error
+}
+
 // Watcher creates watch streams. *watch.Hub implements it.
 type Watcher interface {
 	NewStream() *watch.Stream
@@ -161,6 +171,8 @@ type Config struct {
 	Health     Health
 	Snapshots  Snapshots
 	Auth       *auth.Service
+	// Replacement stops reads and watches after a migration.
+	Replacement Replacement
 	// Guard enforces alarms and the quota, and Limiter the rate limits.
 	Guard   Guard
 	Limiter *limit.Limiter

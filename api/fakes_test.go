@@ -480,7 +480,7 @@ func newFixtureStartedBy(t testing.TB, edit func(*Config), start func(*Server) e
 	require.NoError(t, err)
 	f.addr = l.Addr().String()
 	cfg := Config{
-		Member: 5, Router: f.router, Watcher: f.hub, Leases: noLeases{}, Cluster: f.cluster, Membership: &fakeMembership{},
+		Member: 5, Router: f.router, Watcher: f.hub, Leases: noLeases{}, Replacement: notReplaced{}, Cluster: f.cluster, Membership: &fakeMembership{},
 		Store: fakeMember{}, Health: fakeMember{}, Snapshots: noSnapshots{}, Auth: authOff(t), Guard: noGuard{}, Limiter: limit.New(),
 		Usage: usage.New(usage.Config{Member: 5}), Logger: zap.NewNop(),
 		CertificateNames: never, Removed: never, Level: func() version.Level { return version.Level10 },
@@ -516,6 +516,13 @@ func (noGuard) Change() error                   { return nil }
 func (noGuard) Grow(context.Context, int) error { return nil }
 func (noGuard) Cleared()                        {}
 func (noGuard) Quota() int64                    { return math.MaxInt64 }
+
+// notReplaced is the Replacement of a cluster that has not been migrated.
+type notReplaced struct{}
+
+func (notReplaced) Replaced() error { return nil }
+
+func (notReplaced) CheckRead(context.Context) error { return nil }
 
 // noLeases is a fake Leases implementation that has no leases.
 type noLeases struct{}

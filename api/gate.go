@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/admission"
+	"github.com/kvd-io/kvd/admission/check"
 	"github.com/kvd-io/kvd/feature"
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/internal/reqctx"
@@ -55,11 +56,13 @@ var advised = admission.WithAdvice
 //     stay open. They continue when there is a leader again.
 //   - While the member cannot reach the owner of a shard, its watch streams fail with Unavailable,
 //     so that clients resume them on another member.
+//   - After a migration has replaced the cluster, linearizable reads and watch streams fail.
 //
 // KV requests that are in progress end at the router's own timeout.
 type gate struct {
-	cluster  Cluster
-	policies policies
+	cluster     Cluster
+	replacement Replacement
+	policies    policies
 	// onQuorum holds the callbacks to run whenever quorum is lost or regained.
 	onQuorum []func(lost bool)
 	// removed is Config.Removed.
@@ -92,7 +95,9 @@ type gate struct {
 // owner becomes unreachable.
 type pendingCall struct {
 	// cause is the error that the call fails with when quorum is lost.
-	cause  error
+	cause error
+	// stale is set if the client accepts stale data.
+	stale  bool
 	cancel context.CancelCauseFunc
 }
 
@@ -208,7 +213,7 @@ func availability(req any, ofMethod feature.Availability) feature.Availability {
 // context for the call, and a function that removes the call from the set.
 func (g *gate) track(ctx context.Context, in map[*pendingCall]struct{}, cause error) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	b := &pendingCall{cause: cause, cancel: cancel}
+	b := &pendingCall{cause: cause, stale: reqctx.AcceptsStale(ctx), cancel: cancel}
 	g.mu.Lock()
 	in[b] = struct{}{}
 	g.mu.Unlock()
@@ -284,11 +289,36 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 	return handler(srv, &trackedStream{ServerStream: ss, ctx: ctx})
 }
 
-// run periodically checks whether the cluster has a leader, until ctx is canceled.
+// run periodically checks whether the cluster has a leader or was replaced, until ctx is canceled.
 func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 	for range timeutil.EveryAfter(ctx, every) {
 		g.checkLeader(0, log)
+		if err := g.replacement.Replaced(); err != nil {
+			g.endWatches(err)
+		}
 	}
+}
+
+// endWatches cancels the watch streams, except those whose clients accept stale data.
+func (g *gate) endWatches(cause error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for w := range g.mu.watches {
+		if !w.stale {
+			w.cancel(cause)
+		}
+	}
+}
+
+// checkRead fails if a request is a linearizable read and the cluster has been replaced. The fence
+// rejects all other transactions.
+func (g *gate) checkRead(ctx context.Context, req any) error {
+	r, isRange := req.(*pb.RangeRequest)
+	txn, isTxn := req.(*pb.TxnRequest)
+	if isRange && !r.Serializable || isTxn && check.ReadOnly(txn) {
+		return g.replacement.CheckRead(ctx)
+	}
+	return nil
 }
 
 // checkLeader checks whether the cluster has a leader, unless the last check is more recent than
@@ -399,6 +429,12 @@ func (g *gate) cutOff() error {
 // becomes unable to reach a shard's owner (see Server.SetCutOff), or an error if that is already
 // the case.
 func (g *gate) admitWatch(ctx context.Context) (_ context.Context, done func(), _ error) {
+	// A watch needs no quorum, so confirm only a replacement that this member already knows of.
+	if g.replacement.Replaced() != nil {
+		if err := g.replacement.CheckRead(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
 	ctx, done = g.track(ctx, g.mu.watches, nil)
 	// Register the stream before this check. A concurrent setCutOff then either cancels the stream,
 	// or has already set the error that is read here.

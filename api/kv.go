@@ -2,7 +2,9 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -171,6 +173,11 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 		*res = got
 		return int64((&codec.Reply{Message: res.Message, Body: res.Body}).Size()), nil
 	})
+	// Check afterward, so that a read without quorum fails with the router's error. In a replaced
+	// cluster, "future revision" is a stale response too.
+	if err == nil || errors.Is(err, rpctypes.ErrGRPCFutureRev) {
+		err = cmp.Or(s.gate.checkRead(ctx, m), err)
+	}
 	if err != nil {
 		discard()
 	}
@@ -244,6 +251,9 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		return stream.SendMsg(reply)
 	}
 	if err := s.gate.admitKV(stream.Context(), req); err != nil {
+		return err
+	}
+	if err := s.gate.checkRead(stream.Context(), req); err != nil {
 		return err
 	}
 	return s.admit.StreamKV(s.withFloor(stream.Context(), req), req, s.router.RangeStream, func(m *pb.RangeResponse) error {

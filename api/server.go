@@ -103,6 +103,7 @@ func New(cfg Config) (*Server, error) {
 	s.admit = cfg.admission()
 	s.authorizer = &authorizer{Control: s.admit, policies: policies, outages: s.guardOutages()}
 	s.gate = newGate(cfg.Cluster, policies, cfg.Removed, s.features.onQuorum...)
+	s.gate.replacement = cfg.Replacement
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
 		s.budget = &budget{admit: s.admit, policies: policies, admitAuth: cfg.Tenancy.AdmitAuth, stopping: s.ctx}

@@ -1,6 +1,6 @@
 // Package gateway translates JSON over HTTP into gRPC calls, for etcd's services and kvd's admin
 // services, including streams and WebSockets. Each member runs a gateway in front of itself, and
-// kvctl console runs one in front of the cluster that it is connected to.
+// so does kvd proxy. kvctl console runs one in front of the cluster that it is connected to.
 //
 // # Guarantees
 //

@@ -85,7 +85,7 @@ func readMessages(conn *websocket.Conn, to *io.PipeWriter, single bool) {
 func callHeader(r *http.Request) http.Header {
 	h := make(http.Header)
 	for name, values := range r.Header {
-		if name == "Origin" || name == "Referer" || name == "Authorization" || strings.HasPrefix(name, runtime.MetadataHeaderPrefix) {
+		if name == "Origin" || name == "Referer" || name == "Authorization" || name == "User-Agent" || strings.HasPrefix(name, runtime.MetadataHeaderPrefix) {
 			h[name] = values
 		}
 	}

@@ -15,7 +15,9 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/feature/migrate/proxy"
 )
@@ -131,6 +133,9 @@ func runProxy(p *invocation) int {
 	defer func() { _ = logger.Sync() }() // syncing a terminal fails, which is harmless
 	logGRPC(logger, level)
 	settings := proxy.Config{MaxRequestBytes: int(cfg.MaxRequestBytes), Logger: logger}
+	settings.Gateway = func(conn *grpc.ClientConn, maxMessage int) (http.Handler, error) {
+		return gateway.New(conn, maxMessage)
+	}
 	if settings.From, err = from.side("from", *user); err == nil {
 		settings.To, err = to.side("to", *user)
 	}

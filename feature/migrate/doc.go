@@ -3,7 +3,7 @@
 //
 // It also holds the rules that a member applies while its cluster is the source or the destination
 // of a migration: the health and metrics of a standby, no snapshots of an incomplete copy, and no
-// lease renewals after another cluster has taken over.
+// lease renewals or stale reads after another cluster has taken over.
 //
 // # Responsibilities
 //
@@ -37,6 +37,14 @@
 // accepted anymore. Each shard confirms that it has no writes of that session in flight. The
 // placement group then ends standby mode, and the sequencer continues after the source's last
 // revision.
+//
+// # After another cluster has taken over
+//
+// The other cluster accepts no write before the alarm alarmid.Cutover is committed here. If the
+// alarm is absent at any time after a read has arrived, the read has therefore missed no write that
+// completed before its arrival. [Replacement] checks that for every linearizable read, and [Leases]
+// for every renewal. Watches end when the member applies the alarm. The migration's own tools are
+// exempt (reqctx.AcceptStale), because they need the final state.
 //
 // # Restoring a backup
 //

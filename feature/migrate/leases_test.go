@@ -37,7 +37,7 @@ func (a *laggingAlarms) Barrier(context.Context) error {
 func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		alarms := &laggingAlarms{}
-		l := &Leases{Placement: alarms}
+		l := &Replacement{Placement: alarms}
 		for range 3 {
 			require.NoError(t, l.refreshAlarms(t.Context()))
 		}
@@ -50,14 +50,16 @@ func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T)
 		require.NoError(t, l.refreshAlarms(t.Context()))
 
 		alarms.committed = []*kvdpb.Alarm{{Member: alarmid.Fence}, {Member: alarmid.Cutover}}
-		require.NoError(t, l.refreshAlarms(t.Context()))
-		require.True(t, l.active(alarmid.Cutover))
+		require.ErrorIs(t, l.CheckRead(t.Context()), errReplaced)
+
+		alarms.committed = nil
+		require.NoError(t, l.CheckRead(t.Context()), "the cutover was aborted")
 	})
 }
 
 func TestLaggingMemberRejectsLeaseChangesWhileMigrationBlocksWrites(t *testing.T) {
 	fenced := func() *Leases {
-		return &Leases{Placement: &laggingAlarms{committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}}
+		return &Leases{Replacement: &Replacement{Placement: &laggingAlarms{committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}}}
 	}
 	_, err := fenced().Grant(t.Context(), 1, 10)
 	require.ErrorIs(t, err, rpctypes.ErrGRPCCorrupt)

@@ -1693,7 +1693,10 @@ type MigrationCapabilities struct {
 	// max_request_bytes is the member's --max-request-bytes.
 	MaxRequestBytes uint64 `protobuf:"varint,2,opt,name=max_request_bytes,json=maxRequestBytes,proto3" json:"max_request_bytes,omitempty"`
 	// tenant_limits is set if the cluster is a tenant.
-	TenantLimits  *TenantLimits `protobuf:"bytes,3,opt,name=tenant_limits,json=tenantLimits,proto3" json:"tenant_limits,omitempty"`
+	TenantLimits *TenantLimits `protobuf:"bytes,3,opt,name=tenant_limits,json=tenantLimits,proto3" json:"tenant_limits,omitempty"`
+	// stops_reads means that all members also reject linearizable reads and watches while the cutover
+	// alarm is active.
+	StopsReads    bool `protobuf:"varint,4,opt,name=stops_reads,json=stopsReads,proto3" json:"stops_reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1747,6 +1750,13 @@ func (x *MigrationCapabilities) GetTenantLimits() *TenantLimits {
 		return x.TenantLimits
 	}
 	return nil
+}
+
+func (x *MigrationCapabilities) GetStopsReads() bool {
+	if x != nil {
+		return x.StopsReads
+	}
+	return false
 }
 
 type StandbyTellRequest struct {
@@ -2744,11 +2754,13 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x06now_ms\x18\x05 \x01(\x03R\x05nowMs\x12@\n" +
 	"\fcapabilities\x18\x06 \x01(\v2\x1c.kvdpb.MigrationCapabilitiesR\fcapabilities\x12 \n" +
 	"\vincarnation\x18\a \x01(\x06R\vincarnation\x120\n" +
-	"\brestored\x18\b \x01(\v2\x14.kvdpb.StandbyOriginR\brestored\"\xa4\x01\n" +
+	"\brestored\x18\b \x01(\v2\x14.kvdpb.StandbyOriginR\brestored\"\xc5\x01\n" +
 	"\x15MigrationCapabilities\x12%\n" +
 	"\x0estops_renewals\x18\x01 \x01(\bR\rstopsRenewals\x12*\n" +
 	"\x11max_request_bytes\x18\x02 \x01(\x04R\x0fmaxRequestBytes\x128\n" +
-	"\rtenant_limits\x18\x03 \x01(\v2\x13.kvdpb.TenantLimitsR\ftenantLimits\"\x9c\x01\n" +
+	"\rtenant_limits\x18\x03 \x01(\v2\x13.kvdpb.TenantLimitsR\ftenantLimits\x12\x1f\n" +
+	"\vstops_reads\x18\x04 \x01(\bR\n" +
+	"stopsReads\"\x9c\x01\n" +
 	"\x12StandbyTellRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x16.kvdpb.StandbyProgressR\bprogress\x128\n" +

@@ -97,7 +97,7 @@ func TestKilledCutoverNeverLeavesBothClustersWritable(t *testing.T) {
 		callsLeft.Store(calls)
 		attempt, cancel := context.WithCancel(ctx)
 		exit.Store(&cancel)
-		_, err := open(t, dyingFrom, dyingTo).Switch(attempt, migrateclient.Turn{Client: dyingFrom, MaxPause: time.Minute, Uncompared: true,
+		_, err := open(t, dyingFrom, dyingTo).Switch(attempt, migrateclient.Turn{Client: dyingFrom, MaxPause: time.Minute, Uncompared: true, ClientsMoved: true,
 			OnStep: func(s migrateclient.Step) { paused.CompareAndSwap(false, s == migrateclient.Stopping) }})
 		cancel()
 		require.NoError(t, ctx.Err())
@@ -156,13 +156,14 @@ func TestCutoverDoesNotQueryEveryLeaseWhileWritesArePaused(t *testing.T) {
 		}
 		return call()
 	})
-	turned, err := open(t, counted, to).Switch(ctx, migrateclient.Turn{Client: counted, MaxPause: time.Minute, OnStep: func(s migrateclient.Step) {
+	turn := migrateclient.Turn{Client: counted, MaxPause: time.Minute, ClientsMoved: true, OnStep: func(s migrateclient.Step) {
 		if s == migrateclient.Stopping {
 			must(from.Revoke(ctx, 2))
 			require.NoError(t, grant(leases+1, 700))
 			queries.Store(0)
 		}
-	}})
+	}}
+	turned, err := open(t, counted, to).Switch(ctx, turn)
 	require.NoError(t, err)
 	require.True(t, turned.SourceRenews)
 	require.Less(t, queries.Load(), int64(leases/10))

@@ -5,16 +5,20 @@ import (
 	"context"
 	"encoding/json"
 	"os/exec"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.uber.org/zap"
 
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
 )
@@ -167,15 +171,18 @@ func TestMigrateCommandsResumeAfterKillOrAbort(t *testing.T) {
 	require.NoError(t, err, "%s", well)
 	require.Contains(t, string(well), "Standby  of "+old.Endpoints()[0])
 
+	require.Regexp(t, `it has leases.*\nnext: .*--clients-moved`, m.refused("switch"))
+	require.False(t, m.status().Closed)
+
 	// A cutover that is killed during the pause leaves the source fenced, until it is aborted.
-	m.until(`"stopping"`, "switch")
+	m.until(`"stopping"`, "switch", "--clients-moved")
 	require.NoError(t, <-fed, "another command has fed the standby, which is no failure")
 	m.run("abort")
 	require.False(t, m.status().Closed)
 	_, err = from.Put(ctx, "app/again", "v")
 	require.NoError(t, err)
 
-	out := m.run("switch")
+	out := m.run("switch", "--clients-moved")
 	require.Contains(t, out, "has taken the source's place")
 	t.Log(out)
 	require.Positive(t, stop())
@@ -230,6 +237,8 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 	require.Contains(t, checked, "the pause is longer")
 	require.Contains(t, checked, "cluster settings (history-seconds)")
 	m.until(`"following"`, "start")
+	watched := from.Watch(ctx, "unchanged")
+	observed := must(v3electionpb.NewElectionClient(from.ActiveConnection()).Observe(ctx, &v3electionpb.LeaderRequest{Name: []byte("election")}))
 	turned := make(chan string, 1)
 	go func() {
 		out, err := m.command("switch").CombinedOutput()
@@ -248,11 +257,23 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 	out := <-turned
 	require.Contains(t, out, "has taken the source's place")
 	require.Contains(t, out, "Not copied: cluster settings")
-	require.NotContains(t, out, "Warning")
+	require.NotContains(t, out, "still serves reads")
 	_, err = from.KeepAliveOnce(ctx, short.ID)
 	require.ErrorContains(t, err, "has been migrated", "the lease expires in the new cluster")
 	stop()
-	end, err := from.Get(ctx, "short")
+	ended, late := <-watched, <-from.Watch(ctx, "unchanged")
+	for name, err := range map[string]error{
+		"watch": ended.Err(), "new watch": late.Err(), "observe": last(observed.Recv()),
+		"get": last(from.Get(ctx, "short")), "future get": last(from.Get(ctx, "short", clientv3.WithRev(1<<40))),
+		"txn":   last(from.Txn(ctx).Then(clientv3.OpGet("short")).Commit()),
+		"lease": last(from.TimeToLive(ctx, short.ID)), "leases": last(from.Leases(ctx)),
+	} {
+		require.ErrorContains(t, err, "has been migrated", name)
+	}
+	must(old.Kvctl(ctx, binaries.kvctl, "snapshot", "save", filepath.Join(t.TempDir(), "snapshot")))
+	require.True(t, m.status().Closed)
+	require.Contains(t, m.refused("check"), "it has already been migrated")
+	end, err := from.Get(ctx, "short", clientv3.WithSerializable())
 	require.NoError(t, err)
 	require.Len(t, end.Kvs, 1, "its lease stands still")
 	requireSameKeys(ctx, t, from, to, end.Header.Revision)
@@ -266,6 +287,40 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 	require.Len(t, clusterStatus(ctx, from).Problems, 1, "both alarms are one fence")
 	require.NoError(t, anyOwner().Lift(ctx, from))
 	require.Empty(t, must(from.AlarmList(ctx)).Alarms)
+	must(from.Get(ctx, "short"))
+}
+
+// Without a proxy or a confirmation, only an etcd without clients can be replaced.
+func TestCutoverFromEtcdRefusesWhileItHasClients(t *testing.T) {
+	t.Parallel()
+	var cases sync.WaitGroup // the cases mostly wait, so they share one parallel slot
+	for sign, use := range map[string]func(context.Context, *clientv3.Client){
+		"it has watches": func(ctx context.Context, c *clientv3.Client) { <-c.Watch(ctx, "unchanged") },
+		"it gets requests": func(ctx context.Context, c *clientv3.Client) {
+			for range timeutil.Every(ctx, time.Second) {
+				_, _ = c.Get(ctx, "k")
+			}
+		},
+		"idle": nil,
+	} {
+		cases.Go(func() {
+			t.Run(sign, func(t *testing.T) {
+				ctx := testContext(t)
+				old, fresh := start(ctx, t, cluster.Options{Binary: binaries.etcd}), start(ctx, t, cluster.Options{Binary: binaries.kvd})
+				from, m := connect(t, old.Endpoints()...), newMover(ctx, t, old, fresh)
+				must(from.Put(ctx, "k", "v"))
+				m.until(`"following"`, "start")
+				if use == nil {
+					m.run("switch")
+					return
+				}
+				go use(ctx, from)
+				require.Contains(t, m.refused("switch"), sign)
+				must(from.Put(ctx, "k", "v"))
+			})
+		})
+	}
+	cases.Wait()
 }
 
 // Clients behind a proxy keep working during a migration. They get no errors, keep their locks, and

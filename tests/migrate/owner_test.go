@@ -85,7 +85,7 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	rehearsalChangesNothing()
 	require.NoError(t, anyOwner().Lift(ctx, from))
 
-	m.run("switch")
+	m.run("switch", "--clients-moved")
 	rehearsalChangesNothing()
 	app := as(t, fresh, "app:pw")
 	must(app.Put(ctx, "/app/b", "v"))

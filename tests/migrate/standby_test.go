@@ -15,6 +15,7 @@ import (
 
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -65,6 +66,7 @@ func reached(ctx context.Context, client *clientv3.Client) int64 {
 
 func requireSameKeys(ctx context.Context, t *testing.T, from, to *clientv3.Client, revision int64) {
 	t.Helper()
+	ctx = reqctx.AcceptStale(ctx) // one of the clusters may have been replaced
 	var shown [2][]string
 	for i, client := range []*clientv3.Client{from, to} {
 		resp, err := client.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(revision))
@@ -161,7 +163,7 @@ func takesPlace(t *testing.T) {
 	began := time.Now()
 	var steps []migrateclient.Step
 	turned, err := open(t, line, to).Switch(ctx,
-		migrateclient.Turn{Client: from, MaxPause: 30 * time.Second, OnStep: func(s migrateclient.Step) { steps = append(steps, s) }})
+		migrateclient.Turn{Client: from, MaxPause: 30 * time.Second, ClientsMoved: true, OnStep: func(s migrateclient.Step) { steps = append(steps, s) }})
 	require.NoError(t, err)
 	end := turned.Revision
 	t.Logf("switched at revision %d in %v, with a pause of %v", end, time.Since(began).Round(time.Millisecond), turned.Pause.Round(time.Millisecond))

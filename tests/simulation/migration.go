@@ -84,8 +84,8 @@ func migrateWithInterruptions(s *spread) {
 }
 
 // missCutover pauses a member of the source cluster for the whole cutover. When the member resumes,
-// it receives writes and a keep-alive before it has applied the fence, the alarm that blocks writes
-// on the source. It must acknowledge none of them.
+// it receives writes, a read and a keep-alive before it has applied the fence, the alarm that
+// blocks writes on the source. It must acknowledge none of them.
 func missCutover(s *spread) {
 	x := newMigration(s, migrationVariant{})
 	paused := s.members[2]
@@ -111,6 +111,11 @@ func missCutover(s *spread) {
 	s.working.Go(func() {
 		if within(stragglerDelay, func(ctx context.Context) error { _, err := paused.cli.KeepAliveOnce(ctx, lease.ID); return err }) == nil {
 			s.Fail("%s renewed a lease after the cutover", paused.Name)
+		}
+	})
+	s.working.Go(func() {
+		if within(stragglerDelay, func(ctx context.Context) error { _, err := paused.cli.Get(ctx, s.keys[0]); return err }) == nil {
+			s.Fail("%s served a linearizable read after the cutover", paused.Name)
 		}
 	})
 	time.Sleep(100 * time.Millisecond)

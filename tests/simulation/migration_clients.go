@@ -15,6 +15,7 @@ import (
 
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/feature/migrate/fence"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 const (
@@ -175,7 +176,7 @@ func (x *migration) checkMigrated() {
 	from, to := x.anyClient(x.rng), x.dest.anyClient(x.rng)
 	x.checkWritesSurvive(to, origin.Revision)
 	x.until(recoveryTimeout, "the clusters were equal at the cutover", func(ctx context.Context) error {
-		want, errFrom := from.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(origin.Revision))
+		want, errFrom := from.Get(reqctx.AcceptStale(ctx), "", clientv3.WithPrefix(), clientv3.WithRev(origin.Revision))
 		got, errTo := to.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(origin.Revision))
 		wantRoles, errFromRoles := from.RoleList(ctx)
 		gotRoles, errToRoles := to.RoleList(ctx)

@@ -145,7 +145,7 @@ func migrateSwitch(ctx context.Context, c *migrateCommand) error {
 	}
 	replicator, err := c.attach(nil)
 	if err == nil {
-		_, err = replicator.Switch(ctx, migrateclient.Turn{Client: c.from, MaxPause: 10 * time.Second, OnStep: c.enterStep})
+		_, err = replicator.Switch(ctx, migrateclient.Turn{Client: c.from, MaxPause: 10 * time.Second, ClientsMoved: true, OnStep: c.enterStep})
 	}
 	return err
 }

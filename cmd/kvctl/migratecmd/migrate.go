@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 const migrateHelp = `Migrates a live etcd or kvd cluster (the source) to the cluster at --endpoints, including revisions,
@@ -38,6 +39,9 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 	)
 	for _, cmd := range migrate.Commands() {
 		interruptible(cmd)
+		if cmd.Name() != "copy" { // the other commands also inspect clusters that have been replaced
+			cmd.PreRun = func(cmd *cobra.Command, _ []string) { cmd.SetContext(reqctx.AcceptStale(cmd.Context())) }
+		}
 	}
 	return migrate
 }

@@ -78,17 +78,11 @@ func (p *movePlan) judge() {
 	if s.Kvd {
 		differs("the source is kvd: the pause is longer by 8 s, the time that its requests may take to finish")
 	}
-	if s.RenewsLeases && s.Leases > 0 {
-		differs("%s", renewalWarning)
+	if s.ServesReads {
+		differs("the source cannot reject reads after the cutover, so `migrate switch` refuses while it has clients: %s", clientsAdvice)
 	}
 	differs("clients must use the new endpoints, or you can run `kvd proxy` at the old ones, which also hides the pause")
 }
-
-// renewalWarning is printed if the migration cannot stop the source cluster from renewing leases
-// after the cutover.
-const renewalWarning = "the source keeps renewing leases after the cutover, so a client that still uses it keeps a lock " +
-	"that expires in the new cluster: connect such clients through `kvd proxy`, or stop them or block their access to the source " +
-	"at the cutover"
 
 // quotaWarning is the fraction of the destination's quota above which `migrate check` warns about
 // the size of the source's data.

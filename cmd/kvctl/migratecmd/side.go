@@ -3,6 +3,7 @@ package migratecmd
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/url"
@@ -152,6 +153,8 @@ func (m *move) advise(err error) error {
 		next = "run " + step("start") + " to make it a standby"
 	case errors.Is(err, fence.ErrForeign):
 		next = foreignAdvice(err)
+	case errors.Is(err, migrateclient.ErrClients):
+		next = clientsAdvice + "; until then, keep " + step("start") + " running"
 	case migrateclient.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
 	case errors.Is(err, migrateclient.ErrClosed):
@@ -173,6 +176,8 @@ func (m *move) advise(err error) error {
 	}
 	return &adviceError{text, err}
 }
+
+const clientsAdvice = "connect the clients through `kvd proxy`, or stop or move them and confirm that with --clients-moved"
 
 const reservedAdvice = "finish that rollback first; delete the role only if that migration's cluster is no longer in use"
 
@@ -217,6 +222,8 @@ type otherSide struct {
 	endpoints         []string
 	user              string
 	cacert, cert, key string
+	// tls is set by connect. It is nil without TLS.
+	tls *tls.Config
 }
 
 func (o *otherSide) addFlags(cmd *cobra.Command, what string) {
@@ -241,6 +248,7 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 	if err != nil {
 		return nil, cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", o.flag, err))
 	}
+	o.tls = config.TLS
 	config.Logger = zap.NewNop() // the command reports the error itself
 	if err := cli.ReachAny(cmd.Context(), *config, cli.ReachTimeout(global)); err != nil {
 		return nil, fmt.Errorf("--%s: %w", o.flag, &otherClusterError{error: err, flag: o.flag})

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
@@ -28,8 +30,11 @@ Writes pause for 1 to 3 seconds, or for about 10 seconds if the source is kvd.
 The source accepts writes again if a step fails, if the pause exceeds --max-pause, or if you
 interrupt the command. If the command is killed during the pause, run it again or run kvctl migrate
 abort. After the cutover, the source keeps rejecting writes, so that no client writes to it by
-mistake. A kvd source also stops renewing leases. An etcd source does not, so clients that hold locks
-must use kvd proxy, or be stopped or cut off from the source at the cutover.`
+mistake. A kvd source also rejects linearizable reads, watches and lease renewals.
+
+An etcd source cannot reject those, so a client that stays there would read stale data and keep a
+lock that another client can acquire. The command therefore refuses while the etcd has leases,
+watches or requests, unless kvd proxy is in use or you set --clients-moved.`
 
 func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 	var m *move
@@ -70,6 +75,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			m.warnIfUnclaimed(cmd)
 			leftBehind := m.leftBehind(cmd.Context())
 			turn.Client, turn.OnStep, turn.OnCompared = m.source, reporter.step, reporter.compared
+			turn.HTTP = &http.Client{Transport: &http.Transport{TLSClientConfig: m.from.tls, DisableKeepAlives: true}}
 			turned, err := replicator.Switch(cmd.Context(), turn)
 			if err != nil {
 				if cmd.Context().Err() != nil && (errors.Is(err, migrateclient.ErrNotSwitched) || errors.Is(err, migrateclient.ErrClosed)) {
@@ -87,7 +93,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				reporter.say("Not copied: %s.", output.OneLine(item))
 			}
 			if turned.SourceRenews {
-				reporter.say("Warning: %s.", renewalWarning)
+				reporter.say("The source still serves reads and renews leases: no client may use it directly.")
 			}
 			return nil
 		},
@@ -97,7 +103,22 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 	cmd.Flags().DurationVar(&turn.MaxPause, "max-pause", turn.MaxPause,
 		"abort the cutover if writes are paused for longer than this; 8s is added if the source is kvd")
 	cmd.Flags().BoolVar(&turn.Uncompared, "no-verify", false, "skip comparing all keys before the pause")
+	addClientsMoved(cmd, &turn.ClientsMoved)
 	return cmd
+}
+
+func addClientsMoved(cmd *cobra.Command, moved *bool) {
+	cmd.Flags().BoolVar(moved, "clients-moved", false, "confirm that no client reads or holds locks in the replaced cluster after the cutover")
+}
+
+// checkRejectsClients fails if kvd would keep serving reads after a rollback.
+func checkRejectsClients(ctx context.Context, kvd *clientv3.Client) error {
+	can, err := fence.Capabilities(ctx, kvd)
+	if err == nil && !can.GetStopsReads() {
+		return errors.New("cannot roll back: below compatibility level 11, kvd keeps serving its clients stale data afterward\n" +
+			"next: connect the clients through `kvd proxy`, or stop or move them; then confirm that with --clients-moved")
+	}
+	return err
 }
 
 // checkUnfenced fails if the destination has been fenced since its cutover.
@@ -137,6 +158,7 @@ func (m *move) leftBehind(ctx context.Context) []string {
 }
 
 var stepWords = map[migrateclient.Step]string{
+	migrateclient.Observing:   "No proxy is in use. Checking that the source has no clients.",
 	migrateclient.Approaching: "Waiting for the standby to catch up.",
 	migrateclient.Comparing:   "Comparing all keys.",
 	migrateclient.Stopping:    "Stopping writes at the source.",

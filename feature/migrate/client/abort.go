@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -79,7 +80,7 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 		return &NoStandbyError{Origin: id.Status.Origin}
 	}
 	from := source.Open(source.Config{Client: client, ClusterID: b.Source})
-	if _, err := from.State(ctx); err != nil {
+	if _, err := from.State(reqctx.AcceptStale(ctx)); err != nil {
 		return err
 	}
 	// Start a new replication session before the source accepts writes again. The standby rejects

@@ -23,7 +23,9 @@
 //
 // [Replicator.Switch] blocks the source's writes (package fence), copies the remaining revisions,
 // compares both clusters, and opens the standby for writes. The two clusters never accept writes at
-// the same time, and a kvd source stops renewing leases before the standby opens.
+// the same time, and a kvd source stops renewing leases and serving reads before the standby
+// opens. An etcd source cannot, so Switch refuses while it has clients, unless a proxy is in use or
+// the operator confirms that they have moved (clients.go).
 //
 // Before writes are allowed at the source again, after a failure ([Replicator.Switch]) or on
 // request ([Abort]), a new standby session is started. This prevents any earlier cutover attempt

@@ -45,6 +45,8 @@ type SourceCheck struct {
 	// RenewsLeases is true if the source keeps accepting lease keep-alives after the cutover,
 	// because it has no way to reject them.
 	RenewsLeases bool `json:"renews_leases"`
+	// ServesReads is true if the source cannot reject linearizable reads after the cutover.
+	ServesReads bool `json:"serves_stale_reads"`
 	// LargerRequests is true if the source accepts larger requests than the destination does.
 	// Oversized is then the size in bytes of the largest key-value pair that is too large to copy,
 	// or 0 if there is none.
@@ -97,11 +99,11 @@ func (s *SourceCheck) Read(ctx context.Context, client *clientv3.Client) error {
 	if s.Kvd, err = fence.IsKvd(ctx, client); err != nil {
 		return err
 	}
-	stops, err := fence.CanStopRenewals(ctx, client)
+	can, err := fence.Capabilities(ctx, client)
 	if err != nil {
 		return err
 	}
-	s.RenewsLeases = !stops
+	s.RenewsLeases, s.ServesReads = !can.GetStopsRenewals(), !can.GetStopsReads()
 	if s.LeftBehind, err = LeftBehind(ctx, client); err != nil {
 		return err
 	}

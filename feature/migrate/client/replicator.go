@@ -20,6 +20,7 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -169,7 +170,7 @@ func (c *Replicator) tell(phase Phase, done, total int64) {
 
 // Run replicates until ctx ends or a permanent error occurs.
 func (c *Replicator) Run(ctx context.Context) error {
-	ctx, over := context.WithCancelCause(ctx)
+	ctx, over := context.WithCancelCause(reqctx.AcceptStale(ctx)) // an interrupted cutover may have sealed the source
 	var reports sync.WaitGroup
 	defer reports.Wait()
 	defer over(nil)

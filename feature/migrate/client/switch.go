@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -41,6 +43,7 @@ type Step string
 // These are the steps of a cutover, in order. From the step Stopping until the cutover completes,
 // clients cannot write.
 const (
+	Observing   Step = "observing"
 	Approaching Step = "approaching"
 	Comparing   Step = "comparing"
 	Stopping    Step = "stopping"
@@ -58,12 +61,16 @@ type Turn struct {
 	// Uncompared skips the full comparison of both clusters' keys, which normally runs before
 	// writes are blocked.
 	Uncompared bool
+	// ClientsMoved is the operator's confirmation that no client will use the source directly after
+	// the cutover.
+	ClientsMoved bool
+	// HTTP reads the metrics of the source's members. It is required unless ClientsMoved is set or a
+	// proxy is in use.
+	HTTP *http.Client
 	// OnStep is called when a step begins, and OnCompared with the comparison's progress. Both may
 	// be nil.
 	OnStep     func(Step)
 	OnCompared func(Compared)
-
-	stopsRenewals bool
 }
 
 func (t *Turn) step(s Step) {
@@ -95,8 +102,19 @@ type Turned struct {
 // If anything fails before step 4, the source accepts writes again. After step 4 the source stays
 // fenced, so that no client keeps writing there unnoticed. An interrupted Switch resumes when it is
 // called again.
+//
+// Switch returns ErrClients before step 1 if clients could stay behind at the source unnoticed.
 func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
-	if err := c.chooseClaim(ctx, turn.Client); err != nil {
+	ctx = reqctx.AcceptStale(ctx) // an earlier attempt may have sealed the source
+	incarnation, resumes, err := c.chooseClaim(ctx, turn.Client)
+	if err != nil {
+		return nil, err
+	}
+	can, err := fence.Capabilities(ctx, turn.Client)
+	if err == nil && !can.GetStopsReads() && !turn.ClientsMoved && !resumes {
+		err = c.checkClients(ctx, &turn, incarnation)
+	}
+	if err != nil {
 		return nil, err
 	}
 	c.rereadLeases = true
@@ -114,6 +132,10 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	}
 	short, cancel := context.WithTimeoutCause(ctx, maxPause, fmt.Errorf("the pause exceeded %v", maxPause))
 	defer cancel()
+	if !can.GetStopsReads() {
+		// A lease that expires in a fenced etcd complicates a rollback. Without a proxy, this fails.
+		_, _ = turn.Client.Revoke(short, clientv3.LeaseID(fence.ProxyLease(incarnation)))
+	}
 	turn.step(Stopping)
 	began := time.Now()
 	held, err := c.owner.Hold(short, turn.Client)
@@ -125,7 +147,7 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	}
 	stop(nil)
 	running.Wait()
-	turned := &Turned{SourceRenews: !turn.stopsRenewals}
+	turned := &Turned{SourceRenews: !can.GetStopsRenewals()}
 	if err == nil {
 		turned.Revision = held.Revision
 		err = c.finish(short, &turn, held.Revision, closed.Add(fence.Notice))
@@ -160,8 +182,7 @@ func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Dur
 	if err != nil || !kvd {
 		return turn.MaxPause, err
 	}
-	turn.stopsRenewals, err = fence.CanStopRenewals(ctx, turn.Client)
-	return turn.MaxPause + fence.Settling, err
+	return turn.MaxPause + fence.Settling, nil
 }
 
 // approach waits until the standby has the source's users and leases, and has almost caught up with
@@ -232,21 +253,22 @@ func (id Identity) Owner() fence.Owner {
 	}
 }
 
-// chooseClaim prepares a cutover attempt. It fails, without changing anything, if the source
-// belongs to another migration.
-func (c *Replicator) chooseClaim(ctx context.Context, source *clientv3.Client) error {
+// chooseClaim prepares a cutover attempt. It returns the standby's incarnation ID, and whether an
+// earlier attempt has left its fence. It fails, without changing anything, if the source belongs to
+// another migration.
+func (c *Replicator) chooseClaim(ctx context.Context, source *clientv3.Client) (incarnation uint64, resumes bool, _ error) {
 	id, err := Identify(ctx, c.cfg.Standby)
 	if err != nil {
-		return err
+		return 0, false, err
 	}
 	state, err := fence.Read(ctx, source)
 	if err != nil {
-		return err
+		return 0, false, err
 	}
 	c.owner = id.Owner()
 	if err := cmp.Or(c.owner.Check(state), fence.CheckUnreserved(ctx, source)); err != nil {
-		return fmt.Errorf("cannot cut over: %w", err)
+		return 0, false, fmt.Errorf("cannot cut over: %w", err)
 	}
 	c.owner.Claim = alarmid.Forward.Claim(id.Status.Incarnation, uint16(rand.Uint32()))
-	return nil
+	return id.Status.Incarnation, state.Stands(), nil
 }

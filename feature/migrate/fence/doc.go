@@ -32,12 +32,12 @@
 // without that alarm for corruption. A fence without a claim therefore comes from an interrupted
 // command or from an older release.
 //
-// # Lease renewals
+// # Clients that stay behind
 //
 // A client that still renews its lease at the source after the cutover believes that it holds its
-// locks, while the lease expires in the new cluster. Seal prevents that on kvd with a
-// second alarm. Nothing prevents it on etcd, so the operator must move those clients or cut them
-// off.
+// locks, while the lease expires in the new cluster. A client that still reads there gets stale
+// values. Seal prevents both on kvd with a second alarm. Nothing prevents them on etcd, so a
+// cutover from etcd first looks for such clients, and for a proxy (ProxyLease).
 //
 // # Rejected alternatives
 //

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -65,7 +66,7 @@ func (o *Owner) Raise(ctx context.Context, client *clientv3.Client) (*Held, erro
 func (f *fence) last(ctx context.Context) (held *Held, err error) {
 	err = retrier.Do(ctx, "reading the last revision", func(ctx context.Context) error {
 		resp, err := etcdserverpb.NewKVClient(f.client.ActiveConnection()).
-			Range(ctx, &etcdserverpb.RangeRequest{Key: scratch, CountOnly: true})
+			Range(reqctx.AcceptStale(ctx), &etcdserverpb.RangeRequest{Key: scratch, CountOnly: true})
 		if err == nil {
 			held = &Held{Revision: resp.Header.Revision, ClusterID: resp.Header.ClusterId}
 		}
@@ -187,12 +188,12 @@ func IsKvd(ctx context.Context, client *clientv3.Client) (bool, error) {
 	return false, err
 }
 
-// CanStopRenewals reports whether the cluster rejects lease keep-alives after Seal. etcd and older
-// kvd releases do not.
-func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, err error) {
+// Capabilities reports what the cluster rejects after Seal, besides writes. It returns nil for
+// etcd, which rejects nothing else.
+func Capabilities(ctx context.Context, client *clientv3.Client) (can *kvdpb.MigrationCapabilities, err error) {
 	err = retrier.Do(ctx, "reading the capabilities", func(ctx context.Context) error {
 		now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
-		can = now.GetCapabilities().GetStopsRenewals()
+		can = now.GetCapabilities()
 		if source.CodeOf(err) == codes.Unimplemented {
 			return nil
 		}
@@ -209,7 +210,8 @@ func AllowRenewals(ctx context.Context, client *clientv3.Client) error {
 
 // Seal records that another cluster may take over at any moment. It fails unless the fence has no
 // other claim than the owner's and the cluster is still at the given revision. A sealed kvd cluster
-// rejects lease keep-alives, and also writes through a member that has missed the fence.
+// rejects lease keep-alives, linearizable reads and watches, and also writes through a member that
+// has missed the fence.
 //
 // Call it as late as possible before another cluster takes over, so that clients can keep renewing
 // their leases while writes are paused.

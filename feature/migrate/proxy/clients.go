@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
+
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // maxClients limits the tracked clients. The one that was idle longest is dropped first.
@@ -38,17 +38,12 @@ type client struct {
 
 // of returns the client that made a call.
 func (c *clients) of(ctx context.Context, header metadata.MD) *client {
-	var key clientKey
-	if from, ok := peer.FromContext(ctx); ok {
-		key.host = from.Addr.String()
-		if host, _, err := net.SplitHostPort(key.host); err == nil {
-			key.host = host
-		}
-		if secure, ok := from.AuthInfo.(credentials.TLSInfo); ok && len(secure.State.PeerCertificates) > 0 {
-			key.name = secure.State.PeerCertificates[0].Subject.CommonName
-		}
+	key := clientKey{host: reqctx.RemoteAddress(ctx), name: reqctx.Certificate(ctx)}
+	if host, _, err := net.SplitHostPort(key.host); err == nil {
+		key.host = host
 	}
-	key.agent = strings.Join(header.Get("user-agent"), " ")
+	// The JSON gateway passes on its client's user agent under another name.
+	key.agent = cmp.Or(strings.Join(header.Get("grpcgateway-user-agent"), " "), strings.Join(header.Get("user-agent"), " "))
 	if len(key.agent) > 200 {
 		key.agent = key.agent[:200]
 	}

@@ -22,6 +22,9 @@
 //     failure, without its client noticing. Revisions are the same in both clusters.
 //   - Keep-alives reach their leases during the pause. A client that is waiting for a lock or an
 //     election keeps waiting on the other cluster.
+//   - A keep-alive succeeds only if its cluster had not been replaced after it renewed the lease.
+//   - JSON and WebSocket requests for etcd's API become gRPC calls first, so all this holds for
+//     them too.
 //
 // # Limitations
 //

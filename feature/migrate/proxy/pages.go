@@ -44,8 +44,8 @@ func (p *Proxy) Report() Report {
 	return r
 }
 
-// page serves the proxy's own HTTP endpoints, and forwards other HTTP requests to the active
-// cluster.
+// page serves the proxy's own HTTP endpoints and etcd's JSON API, and forwards other HTTP requests
+// to the active cluster.
 func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 	if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 		p.calls.ServeHTTP(w, r) // gRPC from a client that also offered HTTP/1.1
@@ -61,6 +61,10 @@ func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 		p.OwnPages(w, r)
 		return
 	}
+	if etcdJSON.MatchString(r.URL.Path) && r.Method != http.MethodOptions {
+		p.serveJSON(w, r)
+		return
+	}
 	now := p.routing.Load()
 	if strings.HasPrefix(r.URL.Path, "/v3") {
 		var err error
@@ -69,7 +73,7 @@ func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	to := now.side.urls[now.side.page.Load()%uint64(len(now.side.urls))]
+	to := now.side.pageURL()
 	now.side.requests.Add(1)
 	(&httputil.ReverseProxy{
 		Rewrite: func(request *httputil.ProxyRequest) {

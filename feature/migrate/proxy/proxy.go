@@ -34,7 +34,9 @@ type Config struct {
 	To Side
 	// MaxRequestBytes is how large a request may be.
 	MaxRequestBytes int
-	Logger          *zap.Logger
+	// Gateway returns the handler that translates JSON and WebSocket requests into calls on conn.
+	Gateway func(conn *grpc.ClientConn, maxMessage int) (http.Handler, error)
+	Logger  *zap.Logger
 }
 
 // Listener is a port that clients use.
@@ -60,6 +62,8 @@ type Proxy struct {
 	calls   *grpc.Server
 	web     *http.Server
 	clients clients
+	// gateway serves JSON clients by calling the gRPC server.
+	gateway http.Handler
 	// ctx is canceled by Close.
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -98,10 +102,15 @@ func New(cfg Config) (*Proxy, error) {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Minute, Timeout: 20 * time.Second}),
 	)
-	p.web = &http.Server{Handler: http.HandlerFunc(p.page), ReadHeaderTimeout: 20 * time.Second, ErrorLog: zap.NewStdLog(p.log)}
+	p.web = &http.Server{Handler: http.HandlerFunc(p.page), ReadHeaderTimeout: 20 * time.Second, ErrorLog: zap.NewStdLog(p.log), ConnContext: withTLS}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
+	if err := p.openGateway(&cfg); err != nil {
+		p.Close()
+		return nil, err
+	}
 	if p.to != nil {
 		p.running.Go(func() { p.turn(p.ctx) })
+		p.running.Go(func() { p.announce(p.ctx) })
 	}
 	return p, nil
 }
@@ -149,6 +158,10 @@ func (p *Proxy) handle(_ any, stream grpc.ServerStream) error {
 	done := client.begin(method)
 	defer done()
 	ctx = metadata.NewOutgoingContext(ctx, outgoing(incoming))
+	if p.to != nil {
+		// The proxy itself moves calls to the other cluster, so a replaced kvd must not end them.
+		ctx = reqctx.AcceptStale(ctx)
+	}
 	switch {
 	case method == watchMethod:
 		return p.watch(ctx, stream)

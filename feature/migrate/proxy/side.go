@@ -81,6 +81,9 @@ func connect(name string, s Side) (*side, error) {
 	return to, nil
 }
 
+// pageURL returns the endpoint for HTTP requests.
+func (s *side) pageURL() *url.URL { return s.urls[s.page.Load()%uint64(len(s.urls))] }
+
 // asker returns the client for the proxy's own requests.
 func (s *side) asker() (*clientv3.Client, error) {
 	if s.login == nil {
@@ -127,6 +130,8 @@ type seen struct {
 	// fenced is true if the cluster must not get client requests: its writes are blocked for a
 	// cutover, or it is marked as not ready (fence.Reserve).
 	fenced bool
+	// replaced is true if the other cluster may have taken over.
+	replaced bool
 	// corrupt is true if a member has a real CORRUPT alarm, as opposed to a migration's fence
 	// alarm.
 	corrupt bool
@@ -153,11 +158,13 @@ func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	for _, alarm := range resp.Alarms {
 		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT {
 			found.fenced = found.fenced || alarmid.OfMigration(alarm.MemberID)
+			found.replaced = found.replaced || alarm.MemberID == alarmid.Cutover
 			found.corrupt = found.corrupt || !alarmid.OfMigration(alarm.MemberID)
 		}
 	}
 	if reserved && !found.fenced {
 		found.fenced, err = fence.Reserved(ctx, own)
+		found.replaced = found.fenced
 	}
 	return found, err
 }

@@ -130,9 +130,12 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 				}
 				return err
 			}
-			// The old cluster did not find the lease, and the proxy has switched meanwhile. Retry
-			// on the new cluster, where the lease may exist.
-			if out.TTL <= 0 && p.moved(at) {
+			// Repeat the renewal if it may not count. Otherwise the client would keep a lock that
+			// expires in the new cluster, for example while the proxy cannot reach that cluster.
+			if !p.current(ctx, at) {
+				if err := source.Sleep(ctx, checkInterval); err != nil {
+					return err
+				}
 				continue
 			}
 			if err := client.SendMsg(out); err != nil {

@@ -175,6 +175,9 @@ func (p *Proxy) open(ctx context.Context) (*routing, error) {
 // refused handles a request that failed with ErrCorrupt, and reports whether to resend it. It
 // returns true if a migration's fence caused the error, and false for a real CORRUPT alarm.
 func (p *Proxy) refused(ctx context.Context, by *routing) bool {
+	if p.to == nil {
+		return false // nothing would end the pause
+	}
 	found, err := by.side.look(ctx, true)
 	if err != nil || found.corrupt && !found.fenced {
 		return false
@@ -183,6 +186,16 @@ func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 		p.setRouting(by, by.side, true)
 	}
 	return true
+}
+
+// current reports whether the given cluster is known not to have been replaced yet. Unlike confirm,
+// it does not wait for a pause to end.
+func (p *Proxy) current(ctx context.Context, at *side) bool {
+	if p.certain() {
+		return !p.moved(at)
+	}
+	found, err := at.look(ctx, true)
+	return err == nil && !found.replaced
 }
 
 // moved reports whether the proxy has switched from the given cluster to the other one.

@@ -199,7 +199,8 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 					return &clientError{err}
 				default:
 				}
-				return &clientError{nil}
+				requests = nil // a client that has closed its side of the stream still receives events
+				continue
 			}
 			if err := w.take(ctx, side, request); err != nil {
 				return err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -107,7 +108,8 @@ func serveFake(t *testing.T, fake *breaking) *grpc.ClientConn {
 	etcdserverpb.RegisterKVServer(server, fake)
 	go func() { _ = server.Serve(behind) }()
 	t.Cleanup(server.Stop)
-	p, err := New(Config{From: Side{Endpoints: []string{"http://" + behind.Addr().String()}}, MaxRequestBytes: 1 << 20})
+	p, err := New(Config{From: Side{Endpoints: []string{"http://" + behind.Addr().String()}}, MaxRequestBytes: 1 << 20,
+		Gateway: func(*grpc.ClientConn, int) (http.Handler, error) { return http.NotFoundHandler(), nil }})
 	require.NoError(t, err)
 	before, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -124,7 +126,7 @@ func serveFake(t *testing.T, fake *breaking) *grpc.ClientConn {
 }
 
 // The client's stream survives any failure of the server's stream. Each event arrives once and in
-// order, and no response is repeated.
+// order, and no response is repeated. That also holds after the client has closed its side.
 func TestProxiedWatchDeliversEachEventOnceWhenStreamsBreak(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -150,6 +152,10 @@ func TestProxiedWatchDeliversEachEventOnceWhenStreamsBreak(t *testing.T) {
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 9})
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 1, Fragment: true, WatchId: 7})
 			create(&etcdserverpb.WatchCreateRequest{StartRevision: 1, WatchId: 7})
+			halfClosed := seed%2 == 1
+			if halfClosed {
+				require.NoError(t, stream.CloseSend())
+			}
 			got, created, refused := map[int64][]*mvccpb.Event{}, map[int64]int{}, 0
 			want := func(id int64) (all []*mvccpb.Event) {
 				for _, event := range fake.events {
@@ -191,6 +197,9 @@ func TestProxiedWatchDeliversEachEventOnceWhenStreamsBreak(t *testing.T) {
 				}
 			}
 			require.Equal(t, 1, refused)
+			if halfClosed {
+				return
+			}
 
 			// The client gets one cancel response for a canceled watch, even if the server stream
 			// breaks during the cancellation.
