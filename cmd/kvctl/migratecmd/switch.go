@@ -103,12 +103,8 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 	cmd.Flags().DurationVar(&turn.MaxPause, "max-pause", turn.MaxPause,
 		"abort the cutover if writes are paused for longer than this; 8s is added if the source is kvd")
 	cmd.Flags().BoolVar(&turn.Uncompared, "no-verify", false, "skip comparing all keys before the pause")
-	addClientsMoved(cmd, &turn.ClientsMoved)
+	cmd.Flags().BoolVar(&turn.ClientsMoved, "clients-moved", false, "confirm that no client uses the source after the cutover, except through kvd proxy")
 	return cmd
-}
-
-func addClientsMoved(cmd *cobra.Command, moved *bool) {
-	cmd.Flags().BoolVar(moved, "clients-moved", false, "confirm that no client reads or holds locks in the replaced cluster after the cutover")
 }
 
 // checkRejectsClients fails if kvd would keep serving reads after a rollback.
