@@ -272,7 +272,7 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 	}
 	must(old.Kvctl(ctx, binaries.kvctl, "snapshot", "save", filepath.Join(t.TempDir(), "snapshot")))
 	require.True(t, m.status().Closed)
-	require.Contains(t, m.refused("check"), "it has already been migrated")
+	require.Contains(t, m.refused("check"), "is already complete")
 	end, err := from.Get(ctx, "short", clientv3.WithSerializable())
 	require.NoError(t, err)
 	require.Len(t, end.Kvs, 1, "its lease stands still")
