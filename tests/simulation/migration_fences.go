@@ -30,11 +30,12 @@ func (x *migration) raceToCutOver() {
 			if err != nil {
 				return err
 			}
-			_, err = replicator.Switch(ctx, migrateclient.Turn{Client: c.from, MaxPause: 15 * time.Second, ClientsMoved: true, OnStep: func(step migrateclient.Step) {
+			turn := migrateclient.Turn{Client: c.from, MaxPause: 15 * time.Second, ClientsMoved: true, OnStep: func(step migrateclient.Step) {
 				if step == migrateclient.Stopping {
 					time.Sleep(start - x.Now() + upTo(x.rng, 10*time.Millisecond))
 				}
-			}})
+			}}
+			_, err = replicator.Switch(ctx, turn)
 			return err
 		})
 		c.disturbed = true

@@ -64,8 +64,8 @@ type Turn struct {
 	// ClientsMoved is the operator's confirmation that no client will use the source directly after
 	// the cutover.
 	ClientsMoved bool
-	// HTTP reads the metrics of the source's members. It is required unless ClientsMoved is set or a
-	// proxy is in use.
+	// HTTP reads the metrics of the source's members. It is required unless ClientsMoved is set or
+	// a proxy is in use.
 	HTTP *http.Client
 	// OnStep is called when a step begins, and OnCompared with the comparison's progress. Both may
 	// be nil.
@@ -133,7 +133,7 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	short, cancel := context.WithTimeoutCause(ctx, maxPause, fmt.Errorf("the pause exceeded %v", maxPause))
 	defer cancel()
 	if !can.GetStopsReads() {
-		// A lease that expires in a fenced etcd complicates a rollback. Without a proxy, this fails.
+		// A lease that expires in a fenced etcd hinders a rollback. Without a proxy, this fails.
 		_, _ = turn.Client.Revoke(short, clientv3.LeaseID(fence.ProxyLease(incarnation)))
 	}
 	turn.step(Stopping)

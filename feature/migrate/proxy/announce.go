@@ -27,7 +27,7 @@ func (p *Proxy) announce(ctx context.Context) {
 		if now := p.routing.Load(); now.side != p.from || now.paused {
 			continue
 		}
-		// A cutover revokes the lease just before it raises the fence, so wait a round after a loss.
+		// A cutover revokes the lease just before the fence, so wait a round after a loss.
 		err := p.announceOnce(ctx, !announced)
 		if announced = err == nil; !announced {
 			p.log.Debug("cannot announce the proxy", zap.Error(err))

@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/feature/migrate/fence"
@@ -60,6 +61,11 @@ func connect(name string, s Side) (*side, error) {
 	config := clientv3.Config{
 		Endpoints: s.Endpoints, TLS: s.TLS, Logger: zap.NewNop(),
 		DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 5 * time.Second, PermitWithoutStream: true,
+		// The destination may start long after the proxy, and its leases expire until the proxy
+		// reaches it. gRPC's default would wait up to two minutes to reconnect.
+		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff: backoff.Config{BaseDelay: checkInterval, Multiplier: 2, MaxDelay: time.Second}, MinConnectTimeout: 20 * time.Second,
+		})},
 	}
 	to := &side{name: name, web: &http.Transport{TLSClientConfig: s.TLS, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute}}
 	for _, endpoint := range s.Endpoints {
