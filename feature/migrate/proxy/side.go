@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/feature/migrate/fence"
@@ -60,6 +61,11 @@ func connect(name string, s Side) (*side, error) {
 	config := clientv3.Config{
 		Endpoints: s.Endpoints, TLS: s.TLS, Logger: zap.NewNop(),
 		DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 5 * time.Second, PermitWithoutStream: true,
+		// The destination may start long after the proxy, and its leases expire until the proxy
+		// reaches it. gRPC's default would wait up to two minutes to reconnect.
+		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff: backoff.Config{BaseDelay: checkInterval, Multiplier: 2, MaxDelay: time.Second}, MinConnectTimeout: 20 * time.Second,
+		})},
 	}
 	to := &side{name: name, web: &http.Transport{TLSClientConfig: s.TLS, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute}}
 	for _, endpoint := range s.Endpoints {
@@ -80,6 +86,9 @@ func connect(name string, s Side) (*side, error) {
 	}
 	return to, nil
 }
+
+// pageURL returns the endpoint for HTTP requests.
+func (s *side) pageURL() *url.URL { return s.urls[s.page.Load()%uint64(len(s.urls))] }
 
 // asker returns the client for the proxy's own requests.
 func (s *side) asker() (*clientv3.Client, error) {
@@ -127,6 +136,8 @@ type seen struct {
 	// fenced is true if the cluster must not get client requests: its writes are blocked for a
 	// cutover, or it is marked as not ready (fence.Reserve).
 	fenced bool
+	// replaced is true if the other cluster may have taken over.
+	replaced bool
 	// corrupt is true if a member has a real CORRUPT alarm, as opposed to a migration's fence
 	// alarm.
 	corrupt bool
@@ -153,11 +164,13 @@ func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	for _, alarm := range resp.Alarms {
 		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT {
 			found.fenced = found.fenced || alarmid.OfMigration(alarm.MemberID)
+			found.replaced = found.replaced || alarm.MemberID == alarmid.Cutover
 			found.corrupt = found.corrupt || !alarmid.OfMigration(alarm.MemberID)
 		}
 	}
 	if reserved && !found.fenced {
 		found.fenced, err = fence.Reserved(ctx, own)
+		found.replaced = found.fenced
 	}
 	return found, err
 }
