@@ -142,11 +142,12 @@ func (c *service) openAPI(r role) (err error) {
 	for _, f := range features {
 		c.periodic = append(c.periodic, f.Periodic...)
 	}
+	replacement := &migrate.Replacement{Placement: c.Placement}
 	c.API, err = api.New(api.Config{
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
 		Store: c.storage, Health: c.clusterHealth, Guard: c.Space, Limiter: c.limits.Limiter(), Usage: c.usage, Removed: c.Membership.Excluded,
-		Leases:    &migrate.Leases{Manager: c.Leases, Placement: c.Placement},
+		Leases: &migrate.Leases{Manager: c.Leases, Replacement: replacement}, Replacement: replacement,
 		Snapshots: migrate.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
 
 		Gateway: flags.EnableGRPCGateway, CORS: flags.CORS, HostWhitelist: flags.HostWhitelist,

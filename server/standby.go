@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/feature/migrate"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // caughtUpTimeout is how long a migration's cutover waits for all members to apply it.
@@ -52,6 +53,7 @@ func (s standbyService) Status(ctx context.Context, req *kvdpb.StandbyStatusRequ
 		return nil, err
 	}
 	now.Capabilities = &kvdpb.MigrationCapabilities{StopsRenewals: true, MaxRequestBytes: uint64(s.server.Config.MaxRequestBytes)}
+	now.Capabilities.StopsReads = s.server.Level() >= version.Level11 // no member runs an older release
 	if s.server.Tenant != nil {
 		now.Capabilities.TenantLimits = s.server.Tenant().Limits
 	}

@@ -203,7 +203,7 @@ func (j *problemFinder) alarm(a *kvdpb.Alarm) {
 			}
 			j.leaveToHosts(p)
 		case a.Member == alarmid.Cutover:
-			p.What = "the cluster rejects writes and lease renewals: it is fenced because it has been migrated to another cluster"
+			p.What = "the cluster rejects writes, linearizable reads, watches and lease renewals: it is fenced because it has been migrated to another cluster"
 			p.Advice = "leave the fence in place, or both clusters will accept writes; point the remaining clients at the other cluster"
 		case alarmid.OfMigration(a.Member):
 			// Report the alarms of a fence once, at the highest ID. Cutover is the highest of all.

@@ -60,7 +60,7 @@ func TestMigrationContinuesAcrossUpgrade(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, put("second"))
 
-	interrupt(after.Kvctl, fenced, "switch", "--dir", dir)
+	interrupt(after.Kvctl, fenced, "switch", "--dir", dir, "--clients-moved") // the last release cannot reject reads
 	require.NoError(t, standby.StopAll(ctx))
 	standby.Members[0].SetBinary(after.Kvd)
 	require.NoError(t, standby.StartAll(ctx))

@@ -42,6 +42,11 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
+			if moved, _ := cmd.Flags().GetBool("clients-moved"); turn && !moved {
+				if err := checkRejectsClients(cmd.Context(), kvd); err != nil {
+					return err
+				}
+			}
 			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global)}
 			settings := replay.RollbackConfig{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
 			if !turn {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/feature/archive"
 	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -90,7 +91,7 @@ func flush(ctx context.Context, f tenantclient.Fleet, tenant string) (revision i
 	f.Timeout += stopTimeout
 	var missing error
 	err := f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
-		now, err := etcdserverpb.NewKVClient(conn).Txn(ctx, &etcdserverpb.TxnRequest{})
+		now, err := etcdserverpb.NewKVClient(conn).Txn(reqctx.AcceptStale(ctx), &etcdserverpb.TxnRequest{}) // the cluster may have been migrated
 		if err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // RunRollback keeps a stock etcd in sync with the kvd cluster that replaced it, so that a
@@ -126,6 +127,7 @@ var errAhead = errors.New("the etcd is ahead of the expected revision")
 // RunRollback replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
 // restarted at any time.
 func RunRollback(ctx context.Context, cfg RollbackConfig) error {
+	ctx = reqctx.AcceptStale(ctx) // Turn seals kvd while the replication runs
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	for skipped := int64(0); ; {
 		c := newReplicator(cfg)

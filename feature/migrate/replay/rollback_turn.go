@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
@@ -29,6 +30,7 @@ var errTurned = errors.New("the etcd has taken over")
 // ends before the switch, the fence is lifted, unless an earlier attempt may have switched. Turn
 // changes nothing if the rollback is already complete.
 func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
+	ctx = reqctx.AcceptStale(ctx) // an earlier attempt may have sealed kvd
 	c := newReplicator(cfg)
 	f, err := c.checkFences(ctx)
 	if finished, ok := errors.AsType[*FinishedError](err); ok {
