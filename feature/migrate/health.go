@@ -102,6 +102,9 @@ func (h *Health) Warning(cluster textutil.CommandTarget) *kvdpb.Problem {
 // with its standby, and whether it is fenced.
 func Report(r *kvdpb.SeatReport, v *clusterstate.View) {
 	r.StandbyProblem = HealthOf(v, time.Now()).Problem(textutil.HostCluster).GetWhat()
+	if p := RollbackProblem(v.Rollback(), time.Now(), textutil.HostCluster); v.Rollback().GetProblem() != "" && !replaced(v) {
+		r.StandbyProblem = p.What
+	}
 	r.Fenced = r.Corrupt && !slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool {
 		return a.Type == kvdpb.Alarm_CORRUPT && !alarmid.OfMigration(a.Member)
 	})

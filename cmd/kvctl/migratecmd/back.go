@@ -1,6 +1,8 @@
 package migratecmd
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/feature/migrate/replay"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const backHelp = `Replicates the kvd cluster at --endpoints to an etcd cluster, so that you can roll back a migration.
@@ -16,6 +19,12 @@ Each kvd revision becomes one etcd revision with the same number, keys, versions
 command runs until you stop it, and resumes where it left off when you run it again.
 
 The etcd cluster must be the original source of the migration, or be restored from a kvd snapshot.
+It must accept writes, and cannot reject those of other clients. The first run therefore requires
+--clients-moved.
+
+If kvd has authentication enabled, the etcd must have it enabled too, and receives kvd's users and
+roles. The etcd is compacted as kvd is. If replication fails, "kvctl status" reports the reason until
+it resumes or you run this command with --abandon.
 
 With --switch, the command cuts over to etcd once etcd has caught up. Proxies ("kvd proxy") switch
 to etcd automatically, and kvd rejects writes from then on. Repeating a finished rollback changes
@@ -23,8 +32,8 @@ nothing.`
 
 func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 	to := otherSide{flag: "to"}
-	var turn, force bool
-	var ops int
+	var turn, abandon bool
+	var settings replay.RollbackConfig
 	cmd := &cobra.Command{
 		Use:   "back --to <URLs> [--switch]",
 		Short: "Keeps an etcd cluster in sync with kvd, for rollback",
@@ -32,6 +41,9 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.SilenceUsage = true
+			if abandon {
+				return abandonRollback(cmd, global)
+			}
 			etcd, err := to.connect(cmd, global)
 			if err != nil {
 				return err
@@ -43,7 +55,10 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 			}
 			defer kvd.Close()
 			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global)}
-			settings := replay.RollbackConfig{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
+			settings.From, settings.To, settings.OnProgress, settings.OnTrouble = kvd, etcd, reporter.tell, reporter.trouble
+			if pair, err := tls.LoadX509KeyPair(to.cert, to.key); err == nil {
+				settings.CertUser = pair.Leaf.Subject.CommonName
+			}
 			if !turn {
 				return replay.RunRollback(cmd.Context(), settings)
 			}
@@ -60,9 +75,30 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 	}
 	to.addFlags(cmd, "the etcd cluster")
 	cmd.Flags().BoolVar(&turn, "switch", false, "cut over to etcd once it has caught up")
-	cmd.Flags().BoolVar(&force, "force", false, "lift the etcd's fence even if this cluster did not raise it, for example after a recovery")
-	cmd.Flags().IntVar(&ops, "max-txn-ops", 0, "the etcd cluster's --max-txn-ops, if it is not 128")
+	cmd.Flags().BoolVar(&settings.Force, "force", false, "lift the etcd's fence even if this cluster did not raise it, for example after a recovery")
+	cmd.Flags().IntVar(&settings.MaxTxnOps, "max-txn-ops", 0, "the etcd cluster's --max-txn-ops, if it is not 128")
+	cmd.Flags().BoolVar(&settings.ClientsMoved, "clients-moved", false, "confirm that no client can write to the etcd, except through a kvd proxy")
+	cmd.Flags().BoolVar(&settings.AllowWeakerAuth, "allow-weaker-auth", false, "do not copy users and roles, even if the etcd admits clients that kvd denies")
+	cmd.Flags().StringVar(&settings.Dir, "dir", "", "directory for the temporary snapshots from which users are read (default: the system's)")
+	cmd.Flags().BoolVar(&abandon, "abandon", false, "remove a stopped or lost rollback from the cluster's status, and exit")
+	cmd.MarkFlagsMutuallyExclusive("abandon", "switch")
 	return cmd
+}
+
+// abandonRollback removes the last report of `migrate back` from the cluster.
+func abandonRollback(cmd *cobra.Command, global *command.GlobalFlags) error {
+	kvd, err := cli.Connect(cmd, global)
+	if err != nil {
+		return err
+	}
+	defer kvd.Close()
+	ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
+	defer cancel()
+	_, err = kvdpb.NewStandbyAdminClient(kvd.ActiveConnection()).Tell(ctx, &kvdpb.StandbyTellRequest{Rollback: &kvdpb.RollbackReport{}})
+	if err == nil {
+		newMoveReporter(cmd, global).say("The cluster's status no longer reports a rollback. The etcd is unchanged; stop it if you no longer need it.")
+	}
+	return err
 }
 
 // backReporter prints the progress of `migrate back`.

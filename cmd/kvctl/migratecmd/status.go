@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/feature/migrate"
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/internal/textutil"
@@ -102,6 +103,10 @@ type moveStatus struct {
 	Next     string        `json:"next"`
 	// SourceForeign is set if another migration has fenced or reserved the source.
 	SourceForeign bool `json:"source_foreign"`
+	// RollbackProblem is the reason why the etcd of `kvctl migrate back` is not in sync. RollbackLost
+	// is set if it can no longer catch up.
+	RollbackProblem string `json:"rollback_problem,omitempty"`
+	RollbackLost    bool   `json:"rollback_lost"`
 
 	cluster textutil.CommandTarget
 	from    otherSide
@@ -136,6 +141,7 @@ func (m *move) status(ctx context.Context, failed error) (*moveStatus, error) {
 	s := moveStatusOf(id.Status, m.cluster)
 	s.from = m.from
 	if s.Phase == phaseNone {
+		s.noteRollback(id.Status)
 		return s, nil
 	}
 	if s.Phase == phaseSwitched {
@@ -155,7 +161,20 @@ func (m *move) status(ctx context.Context, failed error) (*moveStatus, error) {
 	}
 	s.SourceForeign = s.foreign != nil
 	s.advise(id.Status)
+	if (s.Phase == phaseSwitched && !s.migratedOn) || s.rollingBack {
+		s.noteRollback(id.Status)
+	}
 	return s, nil
+}
+
+// noteRollback adds the problem that `migrate back` has last reported, if any.
+func (s *moveStatus) noteRollback(now *kvdpb.StandbyStatus) {
+	if p := migrate.RollbackProblem(now.Rollback, time.UnixMilli(now.NowMs), s.cluster); p != nil {
+		s.RollbackProblem, s.RollbackLost = p.What, now.Rollback.Lost
+		if !s.rollingBack {
+			s.Next = p.Advice + " " + p.Command
+		}
+	}
 }
 
 const (
@@ -247,11 +266,11 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	case s.Phase == phaseReturned:
 		s.Next = "leave this cluster fenced, or two clusters will accept writes"
 	case s.Phase == phaseSwitched && s.foreign != nil:
-		s.Next = "leave the source as it is; only if the clients use this cluster, keep a rollback path with " + back + " --force"
+		s.Next = "leave the source as it is; only if the clients use this cluster, keep a rollback path with " + back + " --clients-moved --force"
 	case s.Phase == phaseSwitched && s.SourceFed:
 		s.Next = "keep " + back + " running for as long as you may need to roll back; add --switch to roll back"
 	case s.Phase == phaseSwitched:
-		s.Next = back
+		s.Next = "once no client uses the source, run " + back + " --clients-moved"
 	case s.foreign != nil:
 		s.Next = foreignAdvice(s.foreign)
 	case s.unclaimed:
@@ -308,6 +327,8 @@ func (s *moveStatus) show(out io.Writer) error {
 			line("", "%v", s.foreign)
 		case s.SourceClosed:
 			line("", "its writes are stopped")
+		case s.SourceFed && s.RollbackProblem != "":
+			line("", "it is reserved for a rollback; no other client may write to it")
 		case s.SourceFed:
 			line("", "%s keeps it in sync while it runs; no other client may write to it", s.cluster.Command("migrate back"))
 		case s.Phase == phaseReturned:
@@ -319,6 +340,9 @@ func (s *moveStatus) show(out io.Writer) error {
 		default:
 			line("", "at revision %d; the standby is %d revisions behind", s.SourceRevision, s.Behind)
 		}
+	}
+	if s.RollbackProblem != "" {
+		line("Rollback", "%s", s.RollbackProblem)
 	}
 	if s.Lag > 0 {
 		line("Lag", "at least %s", output.FormatSeconds(int64(s.Lag)))

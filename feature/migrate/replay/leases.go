@@ -55,6 +55,15 @@ func newLeaseMirror(ctx context.Context, from *source.Source, to *clientv3.Clien
 	return l
 }
 
+// ensureEvents calls Ensure for the keys of events.
+func (l *leaseMirror) ensureEvents(ctx context.Context, events []*mvccpb.Event) error {
+	kvs := make([]*mvccpb.KeyValue, len(events))
+	for i, event := range events {
+		kvs[i] = event.Kv
+	}
+	return l.Ensure(ctx, kvs...)
+}
+
 // Ensure grants, in the destination, the leases that the given keys are attached to. Call it before
 // writing the keys.
 func (l *leaseMirror) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
@@ -85,13 +94,10 @@ func (l *leaseMirror) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error
 }
 
 // Adopt starts sending keep-alives for leases that already exist in the destination.
-func (l *leaseMirror) Adopt(ids ...int64) error {
+func (l *leaseMirror) Adopt(ids ...int64) {
 	for _, id := range ids {
-		if err := l.keep(id); err != nil {
-			return err
-		}
+		l.keep(id)
 	}
-	return nil
 }
 
 // hold grants the leases that the destination lacks, and keeps all of them alive.
@@ -110,7 +116,8 @@ func (l *leaseMirror) hold(ctx context.Context, leases []source.Lease) error {
 			if err != nil {
 				return fmt.Errorf("lease %x: %w", lease.ID, err)
 			}
-			return l.keep(lease.ID)
+			l.keep(lease.ID)
+			return nil
 		})
 	}
 	return calls.Wait()
@@ -118,24 +125,23 @@ func (l *leaseMirror) hold(ctx context.Context, leases []source.Lease) error {
 
 // keep sends keep-alives for a lease to the destination, until Reached revokes the lease.
 // The etcd client shares one stream among the keep-alives of all leases.
-func (l *leaseMirror) keep(id int64) error {
+func (l *leaseMirror) keep(id int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.held[id] != nil {
-		return nil
+		return
 	}
 	ctx, cancel := context.WithCancel(l.ctx)
-	answers, err := l.to.KeepAlive(ctx, clientv3.LeaseID(id))
-	if err != nil {
-		cancel()
-		return fmt.Errorf("keeping lease %x alive: %w", id, err)
-	}
 	l.mu.held[id] = cancel
 	go func() {
-		for range answers { // the channel closes when the context or the lease ends
+		// The client ends the keep-alives if the lease is missing or the destination is down.
+		for range timeutil.Every(ctx, pollInterval/2) {
+			if answers, err := l.to.KeepAlive(ctx, clientv3.LeaseID(id)); err == nil {
+				for range answers {
+				}
+			}
 		}
 	}()
-	return nil
 }
 
 // Follow polls the source's leases until ctx ends. It grants new leases in the destination, and

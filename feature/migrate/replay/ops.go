@@ -32,10 +32,25 @@ func putOp(key, value []byte, lease int64) *etcdserverpb.RequestOp {
 }
 
 // deleteOp returns a transaction operation that deletes one key.
-func deleteOp(key []byte) *etcdserverpb.RequestOp {
+func deleteOp(key []byte) *etcdserverpb.RequestOp { return deleteRangeOp(key, nil) }
+
+func deleteRangeOp(key, end []byte) *etcdserverpb.RequestOp {
 	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestDeleteRange{
-		RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key},
+		RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key, RangeEnd: end},
 	}}
+}
+
+func txnOp(txn *etcdserverpb.TxnRequest) *etcdserverpb.RequestOp {
+	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: txn}}
+}
+
+// lastEvents returns the last event of each key.
+func lastEvents(events []*mvccpb.Event) map[string]*mvccpb.Event {
+	last := make(map[string]*mvccpb.Event, len(events))
+	for _, e := range events {
+		last[string(e.Kv.Key)] = e
+	}
+	return last
 }
 
 // nestOps groups operations into nested transactions with the same effect and order. The parameter
@@ -77,8 +92,7 @@ func nest(ops []*etcdserverpb.RequestOp, width, each int) []*etcdserverpb.Reques
 	}
 	var out []*etcdserverpb.RequestOp
 	for at := 0; at < len(ops); at += size {
-		inner := &etcdserverpb.TxnRequest{Success: nest(ops[at:min(at+size, len(ops))], each, each)}
-		out = append(out, &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: inner}})
+		out = append(out, txnOp(&etcdserverpb.TxnRequest{Success: nest(ops[at:min(at+size, len(ops))], each, each)}))
 	}
 	return out
 }

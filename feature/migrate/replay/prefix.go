@@ -392,18 +392,15 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 	}
 	var events []*mvccpb.Event
 	var places []int // each event's position in its revision
+	last := lastEvents(revision.Events)
 	for _, event := range revision.Events {
-		// Skip the events of this revision that an earlier run has written.
-		if c.seen++; c.seen > c.place.Part && !bytes.HasPrefix(event.Kv.Key, []byte(hidden)) {
+		// Skip the events that an earlier run has written, and those that a later event replaces.
+		if c.seen++; c.seen > c.place.Part && event == last[string(event.Kv.Key)] && !bytes.HasPrefix(event.Kv.Key, []byte(hidden)) {
 			events, places = append(events, event), append(places, c.seen)
 		}
 	}
 	if c.leases != nil {
-		kvs := make([]*mvccpb.KeyValue, len(events))
-		for i, event := range events {
-			kvs[i] = event.Kv
-		}
-		if err := c.leases.Ensure(ctx, kvs...); err != nil {
+		if err := c.leases.ensureEvents(ctx, events); err != nil {
 			return err
 		}
 	}

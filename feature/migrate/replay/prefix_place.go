@@ -63,6 +63,9 @@ func (c *copier) read(ctx context.Context) (ok bool, err error) {
 // commit applies operations and updates the checkpoint in one transaction.
 func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next place) error {
 	next.Run = c.run
+	if len(next.After) > shortBytes {
+		next.After = c.place.After // a resumed copy then compares some keys again
+	}
 	value, err := json.Marshal(next)
 	if err != nil {
 		return err

@@ -7,13 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/feature/migrate/source"
 )
 
@@ -40,27 +41,33 @@ import (
 // For each revision number that kvd skipped, a filler key ([Scratch]) is written. This keeps the
 // revision numbers equal. The filler key remains in etcd.
 //
-// Requirements:
+// Invariants:
+//
+//   - The etcd's history is a prefix of kvd's. A write that this run did not send shows as an
+//     unexpected revision, or as a bundle that is complete too early, whose events are then compared.
+//   - A stock etcd cannot accept only this process's writes. It is therefore reserved and opened only
+//     after the operator has confirmed that no other client uses it. Proxies avoid it until Turn.
+//   - If kvd has authentication enabled, a revision is sent only after the etcd has the users and
+//     roles that kvd had at some time after that revision (rollback_users.go).
+//   - The etcd's compaction revision follows kvd's (rollback_space.go).
+//   - kvd's status shows a failure that stops or stalls the replication (rollback_report.go).
 //
 // The etcd must have kvd's history up to some revision. It is either the migration's source, whose
-// fence RunRollback lifts, or an etcd restored from a kvd snapshot. No other client may write to
-// it. Proxies avoid it automatically until Turn. Keep other clients away with network rules or
-// authentication. RunRollback detects another client's write by an unexpected revision number, and
-// stops with an error.
+// fence RunRollback lifts, or an etcd restored from a kvd snapshot.
 //
 // Limitations:
 //
 //   - While RunRollback is not running, etcd expires leases on its own, which consumes revisions
 //     that kvd has used for something else. That etcd can then no longer be used for a rollback,
 //     and a new one must be restored from a kvd snapshot.
-//   - Users and roles are not replicated back.
 //   - Lease TTLs restart at the cutover.
 //   - kvd's fence does not block writes that are already in flight, so Turn pauses writes for as
 //     long as a request can take.
-//   - A transaction is replicated atomically, so one that exceeds etcd's size limit is an error.
+//   - A revision is replicated atomically, so it must fit into one request (rollback_step.go).
 
 // Scratch is a filler key. It is written to the etcd once for each revision number that kvd
-// skipped, which keeps the revisions of both clusters equal.
+// skipped, which keeps the revisions of both clusters equal. It also marks a revision that no other
+// key can prove.
 const Scratch = "\x00kvd/skipped"
 
 // RollbackConfig configures the replication from kvd to an etcd.
@@ -77,6 +84,15 @@ type RollbackConfig struct {
 	OnTrouble func(error)
 	// Force takes over the etcd's fence and reservation even if they belong to another cluster.
 	Force bool
+	// ClientsMoved confirms that no other client uses the etcd. It is required until the etcd is
+	// reserved for this cluster.
+	ClientsMoved bool
+	// AllowWeakerAuth leaves the etcd's users and roles as they are.
+	AllowWeakerAuth bool
+	// CertUser is the common name of To's client certificate, if it has one.
+	CertUser string
+	// Dir holds the temporary snapshots from which users are read. "" means the system's default.
+	Dir string
 }
 
 // RollbackProgress reports how far the etcd has caught up.
@@ -108,15 +124,23 @@ type replicator struct {
 	// from reads from kvd, and there from the destination etcd.
 	from, there *source.Source
 	// reached is the etcd's revision. skipped counts the dummy writes that advanced the etcd past
-	// revision numbers that kvd never used. Only the goroutine that runs replicator.send may access
-	// these fields.
-	reached int64
+	// revision numbers that kvd never used. Only replicator.send changes them.
+	reached atomic.Int64
 	skipped int64
 	// planned is the last revision that was added to the send queue. current is kvd's current
 	// revision.
 	planned int64
 	current atomic.Int64
 	queue   *sendQueue
+	// partial collects a revision that arrives in parts.
+	partial *step
+	// etcdUsers are the etcd's users and roles, which match authVersion of kvd's. usersMu guards both.
+	usersMu     sync.Mutex
+	etcdUsers   *etcdfile.Auth
+	authVersion source.AuthVersion
+	// reserved and isSource are as in fences. trouble is the last failure that was retried.
+	reserved, isSource bool
+	trouble            atomic.Pointer[string]
 }
 
 // errAhead means that the etcd's revision is higher than the last one that this run sent. Either an
@@ -126,111 +150,142 @@ var errAhead = errors.New("the etcd is ahead of the expected revision")
 // RunRollback replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
 // restarted at any time.
 func RunRollback(ctx context.Context, cfg RollbackConfig) error {
-	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
-	for skipped := int64(0); ; {
-		c := newReplicator(cfg)
-		c.skipped = skipped
-		err := c.run(ctx)
-		if compacted, ok := errors.AsType[*source.CompactedError](err); ok {
-			return fmt.Errorf("revision %d, which the etcd needs, is no longer in kvd's history; "+
-				"to be able to roll back, restore a new etcd from a snapshot of kvd", compacted.Needed)
-		}
-		if !errors.Is(err, errAhead) {
-			return err
-		}
-		skipped = c.skipped // the next run reads the etcd's revision again
-	}
+	return newReplicator(cfg).replicate(ctx)
 }
 
 func newReplicator(cfg RollbackConfig) *replicator {
-	return &replicator{
-		RollbackConfig: cfg, queue: newSendQueue(), retrier: source.Retrier{OnTrouble: cfg.OnTrouble},
-		from:  source.Open(source.Config{Client: cfg.From, Retained: true, OnTrouble: cfg.OnTrouble}),
-		there: source.Open(source.Config{Client: cfg.To, OnTrouble: cfg.OnTrouble}),
+	c := &replicator{RollbackConfig: cfg}
+	c.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
+	c.OnTrouble = func(err error) {
+		c.trouble.Store(new(err.Error()))
+		if cfg.OnTrouble != nil {
+			cfg.OnTrouble(err)
+		}
+	}
+	c.retrier = source.Retrier{OnTrouble: c.OnTrouble}
+	c.from = source.Open(source.Config{Client: cfg.From, Retained: true, OnTrouble: c.OnTrouble})
+	c.there = source.Open(source.Config{Client: cfg.To, OnTrouble: c.OnTrouble})
+	return c
+}
+
+func (c *replicator) replicate(ctx context.Context) error {
+	for {
+		// After errAhead, the next run reads the etcd's revision again.
+		if err := c.run(ctx); !errors.Is(err, errAhead) {
+			return c.stop(ctx, err)
+		}
 	}
 }
 
 func (c *replicator) run(ctx context.Context) error {
 	// Check the fences first, because an etcd that has taken over would appear to have diverged.
-	if _, err := c.checkFences(ctx); err != nil {
+	f, err := c.checkFences(ctx)
+	if err != nil {
 		return err
 	}
+	c.reserved, c.isSource = f.reserved, f.isSource
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
-	c.planned = c.reached
+	_, err = c.checkAuth(ctx, source.AuthVersion{})
+	if !f.reserved && !c.ClientsMoved {
+		err = errors.Join(errUnconfirmed, err)
+	}
+	if err != nil {
+		return err
+	}
+	c.planned, c.queue = c.reached.Load(), newSendQueue()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	running, runCtx := errgroup.WithContext(ctx)
 	c.leases = newLeaseMirror(runCtx, c.from, c.To, &c.retrier)
 	if err := c.reopen(runCtx); err != nil {
 		return err
 	}
-	running.Go(func() error { return c.leases.Follow(runCtx) })
 	running.Go(func() error { return c.from.Follow(runCtx, c.planned, c.take) })
-	running.Go(func() error { return c.send(runCtx) })
-	running.Go(func() error { return c.watchReservation(runCtx) })
+	for _, task := range []func(context.Context) error{c.leases.Follow, c.send, c.watchEtcd, c.keepSpace, c.keepReporting} {
+		running.Go(func() error { return task(runCtx) })
+	}
 	return running.Wait()
 }
 
-// begin reads the etcd's revision, and checks samples of its data against kvd's.
-func (c *replicator) begin(ctx context.Context) error {
-	copied, err := c.there.State(ctx)
+// etcdRevision returns the etcd's revision. It fails if kvd has not reached that revision.
+func (c *replicator) etcdRevision(ctx context.Context) (int64, error) {
+	revision, err := c.there.Revision(ctx)
 	if err != nil {
-		return fmt.Errorf("the etcd: %w", err)
+		return 0, fmt.Errorf("the etcd: %w", err)
 	}
 	current, err := c.from.Revision(ctx)
+	if err == nil && revision > current {
+		err = &DivergedError{revision, fmt.Sprintf("kvd is only at revision %d, so another client has written to the etcd, or it has expired a lease", current)}
+	}
+	return revision, err
+}
+
+// begin reads the etcd's revision, and checks its last changes and a sample of its keys against
+// kvd's. They differ if the etcd has expired leases on its own.
+func (c *replicator) begin(ctx context.Context) error {
+	reached, err := c.etcdRevision(ctx)
 	if err != nil {
 		return err
 	}
-	if copied.Revision > current {
-		return &DivergedError{copied.Revision, fmt.Sprintf("kvd is only at revision %d", current)}
+	c.reached.Store(reached)
+	oldest, err := c.there.Beginning(ctx)
+	if err == nil && oldest < reached {
+		last := &step{number: reached}
+		if last.events, err = eventsBetween(ctx, c.from, reached, reached); err == nil {
+			err = c.verify(ctx, []*step{last})
+		}
 	}
-	c.reached = copied.Revision
-	if err := c.compareLast(ctx, c.there); err != nil {
+	if err != nil {
 		return err
 	}
-	return c.compare(ctx, c.there)
+	return c.compare(ctx, reached)
 }
 
-// compareLast checks that the etcd's last revision has the same changes as kvd's. They differ if
-// the etcd has expired leases on its own.
-func (c *replicator) compareLast(ctx context.Context, there *source.Source) error {
-	if c.reached <= 1 {
-		return nil // there is no change, and an old etcd would not report that
-	}
-	var sides [2][]*mvccpb.Event
-	for i, side := range []*source.Source{c.from, there} {
-		err := side.Follow(ctx, c.reached-1, func(_ context.Context, batch *source.Batch) error {
-			for _, revision := range batch.Revisions {
-				if revision.Number == c.reached {
-					sides[i] = revision.Events
-				}
-			}
-			if len(batch.Revisions) > 0 || batch.Reached >= c.reached {
-				return errEnough
-			}
-			return nil
-		})
-		if _, ok := errors.AsType[*source.CompactedError](err); ok && i == 1 {
-			return nil // only the sample of keys can be compared
-		}
-		if !errors.Is(err, errEnough) {
-			return err
-		}
-	}
-	if len(sides[0]) == 0 && len(sides[1]) == 1 && string(sides[1][0].Kv.Key) == Scratch {
+// verify checks that the etcd has the events of consecutive steps, apart from those of Scratch.
+func (c *replicator) verify(ctx context.Context, steps []*step) error {
+	first, last := steps[0].number, steps[len(steps)-1].number
+	got, err := eventsBetween(ctx, c.there, first, last)
+	if _, ok := errors.AsType[*source.CompactedError](err); ok {
 		return nil
+	} else if err != nil {
+		return err
 	}
-	if len(sides[0]) != len(sides[1]) {
-		return &DivergedError{c.reached, fmt.Sprintf("etcd has %d changes at that revision, but kvd has %d",
-			len(sides[1]), len(sides[0]))}
+	var want []*mvccpb.Event
+	for _, s := range steps {
+		want = append(want, s.events...)
 	}
-	for i, want := range sides[0] {
-		if got := sides[1][i]; got.Type != want.Type || string(got.Kv.Key) != string(want.Kv.Key) {
-			return &DivergedError{c.reached, fmt.Sprintf("etcd changed key %q at that revision, but kvd changed key %q",
-				got.Kv.Key, want.Kv.Key)}
+	isScratch := func(e *mvccpb.Event) bool { return string(e.Kv.Key) == Scratch }
+	got, want = slices.DeleteFunc(got, isScratch), slices.DeleteFunc(want, isScratch)
+	for i := range min(len(got), len(want)) {
+		if a, b := got[i].Kv, want[i].Kv; got[i].Type != want[i].Type || !bytes.Equal(a.Key, b.Key) || !bytes.Equal(a.Value, b.Value) {
+			return &DivergedError{a.ModRevision, fmt.Sprintf("the etcd's change of key %.100q is not kvd's change of key %.100q", a.Key, b.Key)}
 		}
+	}
+	if len(got) != len(want) {
+		return &DivergedError{last, fmt.Sprintf("the etcd has %d changes since revision %d, but kvd has %d", len(got), first-1, len(want))}
 	}
 	return nil
+}
+
+// eventsBetween returns the events of the revisions from first to last, which must exist.
+func eventsBetween(ctx context.Context, side *source.Source, first, last int64) (events []*mvccpb.Event, _ error) {
+	err := side.Follow(ctx, first-1, func(_ context.Context, batch *source.Batch) error {
+		for _, revision := range batch.Revisions {
+			if revision.Number <= last {
+				events = append(events, revision.Events...)
+			}
+		}
+		if batch.Reached >= last {
+			return errEnough
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		return events, nil
+	}
+	return nil, err
 }
 
 // errEnough is returned by a callback to stop reading once the sample for a comparison is complete.
@@ -238,10 +293,10 @@ var errEnough = errors.New("enough")
 
 // compare spot-checks that kvd and etcd have the same data. It compares the first page of keys in
 // both clusters, at etcd's current revision.
-func (c *replicator) compare(ctx context.Context, there *source.Source) error {
+func (c *replicator) compare(ctx context.Context, revision int64) error {
 	var sides [2][]*mvccpb.KeyValue
-	for i, side := range []*source.Source{c.from, there} {
-		err := side.Keys(ctx, c.reached, nil, func(page []*mvccpb.KeyValue) error {
+	for i, side := range []*source.Source{c.from, c.there} {
+		err := side.Keys(ctx, revision, nil, func(page []*mvccpb.KeyValue) error {
 			for _, kv := range page {
 				if string(kv.Key) != Scratch {
 					sides[i] = append(sides[i], kv)
@@ -255,39 +310,52 @@ func (c *replicator) compare(ctx context.Context, there *source.Source) error {
 	}
 	for i := range min(len(sides[0]), len(sides[1])) {
 		if a, b := sides[0][i], sides[1][i]; string(a.Key) != string(b.Key) || a.ModRevision != b.ModRevision || a.Version != b.Version {
-			return &DivergedError{c.reached, fmt.Sprintf("kvd has key %q at revision %d, but etcd has key %q at revision %d",
+			return &DivergedError{revision, fmt.Sprintf("kvd has key %.100q at revision %d, but etcd has key %.100q at revision %d",
 				a.Key, a.ModRevision, b.Key, b.ModRevision)}
 		}
 	}
 	if (len(sides[0]) == 0) != (len(sides[1]) == 0) {
-		return &DivergedError{c.reached, "one of the two clusters is empty"}
+		return &DivergedError{revision, "one of the two clusters is empty"}
 	}
 	return nil
 }
 
+// maxRevisionBytes limits the events of one revision, which are held in memory.
+const maxRevisionBytes = 1 << 30
+
 // take converts a batch of kvd's changes to steps, one per revision, and queues them to be sent to
 // the etcd.
 func (c *replicator) take(ctx context.Context, batch *source.Batch) error {
-	var kvs []*mvccpb.KeyValue
+	c.current.Store(max(batch.Current, batch.Reached))
+	var events []*mvccpb.Event
 	for _, revision := range batch.Revisions {
-		if !revision.Begins || !revision.Ends {
-			return fmt.Errorf("revision %d is too large for a single etcd transaction", revision.Number)
-		}
-		for _, event := range revision.Events {
-			kvs = append(kvs, event.Kv)
-		}
+		events = append(events, revision.Events...)
 	}
-	if err := c.leases.Ensure(ctx, kvs...); err != nil {
+	if err := c.leases.ensureEvents(ctx, events); err != nil {
 		return err
 	}
-	c.current.Store(max(batch.Current, batch.Reached))
+	if err := c.copyUsers(ctx); err != nil {
+		return err
+	}
 	for _, revision := range batch.Revisions {
-		if err := c.fill(ctx, revision.Number-1); err != nil {
-			return err
+		if revision.Begins {
+			c.partial = &step{number: revision.Number}
 		}
-		next := &step{number: revision.Number, events: revision.Events}
+		next := c.partial
+		next.events = append(next.events, revision.Events...)
 		for _, event := range revision.Events {
 			next.bytes += len(event.Kv.Key) + len(event.Kv.Value) + 64
+		}
+		if next.bytes > maxRevisionBytes {
+			return &DivergedError{next.number, "that revision has more than 1 GiB of changes, which cannot be replicated"}
+		}
+		if !revision.Ends {
+			continue
+		}
+		c.partial = nil
+		next.finish()
+		if err := c.fill(ctx, next.number-1); err != nil {
+			return err
 		}
 		if err := c.plan(ctx, next); err != nil {
 			return err
@@ -316,67 +384,4 @@ func (c *replicator) fill(ctx context.Context, to int64) error {
 		}
 	}
 	return nil
-}
-
-// many is the minimum number of events in a large revision. In such a revision, single-key deletes
-// are merged into range deletes, to stay within etcd's request size limit.
-const many = 1000
-
-// ops converts a revision's events to operations. In a large revision, consecutive deletions become
-// one range deletion if the etcd has no other keys in that range.
-func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdserverpb.RequestOp, error) {
-	if len(events) < many {
-		return eventOps(events, nil), nil
-	}
-	var puts []string
-	for _, event := range events {
-		if event.Type == mvccpb.Event_PUT {
-			puts = append(puts, string(event.Kv.Key))
-		}
-	}
-	slices.Sort(puts)
-	var ops []*etcdserverpb.RequestOp
-	for at := 0; at < len(events); {
-		end := at + 1
-		for events[at].Type == mvccpb.Event_DELETE && end < len(events) && events[end].Type == mvccpb.Event_DELETE &&
-			bytes.Compare(events[end-1].Kv.Key, events[end].Kv.Key) < 0 {
-			end++
-		}
-		run, err := c.deletions(ctx, events[at:end], puts)
-		if err != nil {
-			return nil, err
-		}
-		ops, at = append(ops, run...), end
-	}
-	return ops, nil
-}
-
-// deletions combines delete events, which must be sorted by key, into as few range deletes as it
-// can. A range never covers another key that exists in etcd, or a key listed in the parameter
-// "puts".
-func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
-	if len(events) == 1 {
-		return eventOps(events, nil), nil
-	}
-	first, end := events[0].Kv.Key, append(bytes.Clone(events[len(events)-1].Kv.Key), 0)
-	put, _ := slices.BinarySearch(puts, string(first))
-	if put == len(puts) || puts[put] >= string(end) {
-		span := source.Open(source.Config{Client: c.To, Key: first, RangeEnd: end})
-		state, err := span.State(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if state.Keys == int64(len(events)) {
-			op := deleteOp(first)
-			op.GetRequestDeleteRange().RangeEnd = end
-			return []*etcdserverpb.RequestOp{op}, nil
-		}
-	}
-	half := len(events) / 2
-	left, err := c.deletions(ctx, events[:half], puts)
-	if err != nil {
-		return nil, err
-	}
-	right, err := c.deletions(ctx, events[half:], puts)
-	return append(left, right...), err
 }

@@ -18,19 +18,11 @@ const (
 	joinedEvents = 16
 )
 
-// step is one revision to be written to the etcd.
-type step struct {
-	number int64
-	events []*mvccpb.Event
-	bytes  int
-	// skipped is set if kvd never used this revision number. The step then writes only a filler key
-	// (the constant Scratch), so that the etcd's revision advances too.
-	skipped bool
-}
-
 // joins reports whether the revision has few enough events to be bundled with others. maxOps is the
 // etcd's limit on operations per transaction.
-func (s *step) joins(maxOps int) bool { return len(s.events) <= min(joinedEvents, maxOps/4) }
+func (s *step) joins(maxOps int) bool {
+	return s.applied == nil && len(s.events) <= min(joinedEvents, maxOps/4)
+}
 
 // bundle is a sequence of consecutive kvd revisions (steps) that are encoded in one etcd
 // transaction. Each execution of the transaction applies only one revision: its compares select the
@@ -120,6 +112,9 @@ func (b *bundle) tell(least, most int) *fork {
 // revisions is in the range [least, most]. asks returns nil if there is no such compare.
 func (b *bundle) appliedCompare(least, at, most int) *etcdserverpb.Compare {
 	s := b.steps[at-1]
+	if s.applied != nil {
+		return s.applied
+	}
 	for _, e := range s.events[:min(len(s.events), joinedEvents)] {
 		deletes, clear := e.Type == mvccpb.Event_DELETE, true
 		for _, t := range b.touches[string(e.Kv.Key)] {
@@ -174,7 +169,7 @@ func (f *fork) request(ops [][]*etcdserverpb.RequestOp) *etcdserverpb.TxnRequest
 func (f *fork) ops(ops [][]*etcdserverpb.RequestOp) []*etcdserverpb.RequestOp {
 	switch {
 	case f.compare != nil:
-		return []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: f.request(ops)}}}
+		return []*etcdserverpb.RequestOp{txnOp(f.request(ops))}
 	case f.has == len(ops):
 		return nil
 	}

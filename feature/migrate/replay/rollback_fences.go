@@ -33,6 +33,10 @@ type fences struct {
 	// reservation is the etcd's, and incarnation is kvd's.
 	reservation fence.Reservation
 	incarnation uint64
+	// cluster is kvd's ID. reserved means that the etcd is already reserved for this cluster, and
+	// isSource that it is the cluster that kvd replaced.
+	cluster            uint64
+	reserved, isSource bool
 }
 
 // checkFences reads the fences. It fails if replication could disturb a cutover that has finished.
@@ -57,6 +61,8 @@ func (c *replicator) checkFences(ctx context.Context) (*fences, error) {
 	if f.reservation, err = fence.ReadReservation(ctx, c.To); err != nil {
 		return nil, err
 	}
+	f.cluster, f.isSource = id.ClusterID, id.Status.GetOrigin().GetSource() == etcd.ClusterID
+	f.reserved = f.reservation.Active && f.reservation.Check(f.incarnation) == nil
 	if f.kvd, err = fence.Read(ctx, c.From); err != nil {
 		return nil, err
 	}
@@ -93,12 +99,21 @@ const reservationInterval = time.Second
 
 var errReleased = errors.New("replication has stopped: the etcd is no longer reserved, for example because the rollback is complete")
 
-// watchReservation fails once another command has released the etcd. Otherwise this run would renew
-// the etcd's leases forever, and a crashed client would never lose its locks.
-func (c *replicator) watchReservation(ctx context.Context) error {
+// errUnconfirmed is the refusal to open an etcd that clients may still use.
+var errUnconfirmed = errors.New("cannot start replicating: the etcd must accept writes for that, and it cannot reject those of other clients, " +
+	"which would never reach kvd. Move all clients to kvd or to a kvd proxy, or block their access to the etcd; then add --clients-moved")
+
+// watchEtcd fails once another command has released the etcd. Otherwise this run would renew the
+// etcd's leases forever, and a crashed client would never lose its locks. It also detects another
+// client's write while kvd is idle.
+func (c *replicator) watchEtcd(ctx context.Context) error {
 	for timeutil.Sleep(ctx, reservationInterval) {
+		_, diverged := c.etcdRevision(ctx)
 		if r, err := fence.ReadReservation(ctx, c.To); err == nil && !r.Active {
 			return errReleased
+		}
+		if diverged != nil {
+			return diverged
 		}
 	}
 	return context.Cause(ctx)
@@ -119,6 +134,7 @@ func (c *replicator) reopen(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.reserved = true
 	ids, err := c.there.LeaseIDs(ctx)
 	if err != nil {
 		return err
@@ -129,9 +145,7 @@ func (c *replicator) reopen(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := c.leases.Adopt(ids...); err != nil {
-		return err
-	}
+	c.leases.Adopt(ids...)
 	if !stands {
 		return nil
 	}

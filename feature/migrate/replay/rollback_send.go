@@ -1,8 +1,12 @@
 package replay
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"math"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
@@ -26,13 +30,20 @@ func (c *replicator) send(ctx context.Context) error {
 			if err := c.commit(ctx, b); err != nil {
 				return err
 			}
+			for _, s := range b.steps {
+				c.reached.Store(s.number)
+				if s.skipped {
+					c.skipped++
+				}
+			}
 			rest = rest[len(b.steps):]
 		}
 		c.queue.done(some)
+		reached := c.reached.Load()
 		if c.OnProgress != nil {
-			c.OnProgress(RollbackProgress{Reached: c.reached, Current: max(c.current.Load(), c.reached), Skipped: c.skipped})
+			c.OnProgress(RollbackProgress{Reached: reached, Current: max(c.current.Load(), reached), Skipped: c.skipped})
 		}
-		if err := c.leases.Reached(ctx, c.reached); err != nil {
+		if err := c.leases.Reached(ctx, reached); err != nil {
 			return err
 		}
 	}
@@ -42,16 +53,21 @@ func (c *replicator) send(ctx context.Context) error {
 // transaction per revision, all concurrently. Each copy applies the next kvd revision as one etcd
 // revision.
 func (c *replicator) commit(ctx context.Context, b *bundle) error {
+	if done, err := c.revoke(ctx, b.steps[0]); err != nil {
+		return err
+	} else if done {
+		return c.verify(ctx, b.steps)
+	}
 	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 	for i, s := range b.steps {
-		all, err := c.ops(ctx, s.events)
+		// A client may have reused the ID of a lease that was revoked while the step was queued.
+		err := c.leases.ensureEvents(ctx, s.events)
 		if err == nil {
-			all, err = nestOps(all, c.MaxTxnOps, c.MaxTxnOps)
+			ops[i], err = c.ops(ctx, s)
 		}
 		if err != nil {
 			return fmt.Errorf("revision %d: %w", s.number, err)
 		}
-		ops[i] = all
 	}
 	// All of the concurrent requests carry the same transaction, so marshal it only once.
 	message, err := proto.Marshal(b.request(ops))
@@ -60,33 +76,40 @@ func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	}
 	request := &source.RawFrame{Bytes: message}
 	requests, requestsCtx := errgroup.WithContext(ctx)
+	var unsure atomic.Bool
 	for range b.steps {
-		requests.Go(func() error { return c.request(requestsCtx, b, request) })
+		requests.Go(func() error { return c.request(requestsCtx, b, request, &unsure) })
 	}
-	if err := requests.Wait(); err != nil {
-		return err
+	err = requests.Wait()
+	if unsure.Load() && (err == nil || errors.Is(err, errAhead)) {
+		return cmp.Or(c.verify(ctx, b.steps), err)
 	}
-	for _, s := range b.steps {
-		c.reached = s.number
-		if s.skipped {
-			c.skipped++
-		}
-	}
-	return nil
+	return err
 }
 
+// errTooLarge means that the etcd cannot apply a revision atomically.
+var errTooLarge = errors.New("is too large for the etcd: " +
+	"restart the etcd with a larger --max-request-bytes and run this command again, or restore a new etcd from a snapshot of kvd")
+
 // request sends one copy of a bundle's transaction to the etcd, and retries if that fails. It then
-// checks that the etcd's resulting revision is the expected one.
-func (c *replicator) request(ctx context.Context, b *bundle, request *source.RawFrame) error {
+// checks that the etcd's resulting revision is the expected one. It sets unsure if the bundle was
+// already complete, because another client's write to the same key can make it look so.
+func (c *replicator) request(ctx context.Context, b *bundle, request *source.RawFrame, unsure *atomic.Bool) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
 	err := c.retrier.Do(ctx, "writing revisions", func(ctx context.Context) error {
-		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(source.RawFrames{}))
+		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, source.Verbatim, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	})
+	if source.TooLarge(err) {
+		return fmt.Errorf("revision %d (%d bytes) %w", first, len(request.Bytes), errTooLarge)
+	}
 	if err != nil {
 		return fmt.Errorf("revisions %d to %d: %w", first, last, err)
 	}
 	had, got := b.had(resp), resp.Header.Revision
+	if had == len(b.steps) {
+		unsure.Store(true)
+	}
 	switch {
 	case had == len(b.steps) && got == last:
 		return nil // requests whose responses were lost have completed the bundle

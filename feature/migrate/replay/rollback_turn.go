@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/feature/migrate/fence"
@@ -42,11 +41,9 @@ func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var reached atomic.Int64
 	caught := make(chan struct{}, 1)
 	tell := cfg.OnProgress
-	cfg.OnProgress = func(p RollbackProgress) {
-		reached.Store(p.Reached)
+	c.OnProgress = func(p RollbackProgress) {
 		if p.Reached >= p.Current {
 			syncutil.Wake(caught)
 		}
@@ -55,7 +52,7 @@ func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
 		}
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- RunRollback(ctx, cfg) }()
+	go func() { ended <- c.replicate(ctx) }()
 	select {
 	case <-caught:
 	case err := <-ended:
@@ -96,7 +93,7 @@ func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
 		if current != last {
 			last, since = current, time.Now()
 		}
-		if time.Since(since) >= quietPeriod && reached.Load() >= last {
+		if time.Since(since) >= quietPeriod && c.reached.Load() >= last {
 			break
 		}
 		select {
@@ -104,6 +101,13 @@ func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
 		case err := <-ended:
 			return 0, err
 		}
+	}
+	// Users can change without a revision, and another client may have written during the pause.
+	if err := c.copyUsers(ctx); err != nil {
+		return 0, err
+	}
+	if _, err := c.etcdRevision(ctx); err != nil {
+		return 0, err
 	}
 	if err := f.kvdOwner.Seal(ctx, cfg.From, last); err != nil {
 		return 0, err

@@ -23,7 +23,7 @@ import (
 // Revision holds the events of one revision of the source, or a part of them.
 type Revision struct {
 	Number int64
-	// Events are in the order of the transaction. No two have the same key.
+	// Events are in the order of the transaction. A key may be deleted, put and deleted again.
 	Events []*mvccpb.Event
 	// Begins and Ends mark the first and the last part of the revision. Both are true unless the
 	// revision is too large to be buffered.

@@ -3,12 +3,14 @@ package source
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 )
 
 // Lease is a lease of the source.
@@ -112,7 +114,7 @@ func (s *Source) lessor() etcdserverpb.LeaseClient {
 // LeaseIDs returns the IDs of all leases.
 func (s *Source) LeaseIDs(ctx context.Context) (ids []int64, err error) {
 	err = s.retrier.Do(ctx, "listing leases", func(ctx context.Context) error {
-		resp, err := s.lessor().LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
+		resp, err := s.lessor().LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 		if err != nil {
 			return err
 		}

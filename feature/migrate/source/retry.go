@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -68,7 +69,7 @@ func (e *finalError) Unwrap() error { return e.err }
 
 // Permanent reports whether retrying cannot fix an error.
 func Permanent(err error) bool {
-	if _, ok := errors.AsType[*finalError](err); ok {
+	if _, ok := errors.AsType[*finalError](err); ok || TooLarge(err) {
 		return true
 	}
 	if IsError(err, rpctypes.ErrGRPCAuthOldRevision) || IsError(err, rpctypes.ErrGRPCInvalidAuthToken) {
@@ -80,6 +81,11 @@ func Permanent(err error) bool {
 		return true
 	}
 	return false
+}
+
+// TooLarge reports whether a request or its response exceeds a size limit.
+func TooLarge(err error) bool {
+	return IsError(err, rpctypes.ErrGRPCRequestTooLarge) || CodeOf(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "larger than max")
 }
 
 // IsError reports whether err is the named etcd error, either as a gRPC status or as clientv3

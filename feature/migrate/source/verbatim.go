@@ -3,6 +3,7 @@ package source
 import (
 	"fmt"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 )
@@ -16,6 +17,9 @@ type RawFrame struct{ Bytes []byte }
 // RawFrames is a gRPC codec that passes the bytes of a RawFrame through unchanged. It encodes and
 // decodes all other messages as protobuf.
 type RawFrames struct{}
+
+// Verbatim is the call option that selects RawFrames.
+var Verbatim = grpc.ForceCodecV2(RawFrames{})
 
 // Name implements encoding.CodecV2.
 func (RawFrames) Name() string { return "proto" }
