@@ -37,7 +37,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 		runCtx, stop := context.WithCancelCause(ctx)
 		ended := make(chan error, 1)
 		go func() {
-			ended <- replay.RunRollback(runCtx, replay.RollbackConfig{From: client, To: copied, OnProgress: func(p replay.RollbackProgress) {
+			ended <- replay.RunRollback(runCtx, replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
 				reached.Store(p.Reached)
 				skipped.Store(max(skipped.Load(), p.Skipped))
 			}})
@@ -137,7 +137,7 @@ func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 		must(client.Compact(ctx, revision, opts...))
 		run, stop := context.WithCancelCause(ctx)
 		defer stop(nil)
-		return revision, replay.RunRollback(run, replay.RollbackConfig{From: client, To: copied, OnProgress: func(p replay.RollbackProgress) {
+		return revision, replay.RunRollback(run, replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
 			if p.Reached >= revision {
 				stop(caughtUp)
 			}
@@ -176,7 +176,8 @@ func BenchmarkBack(b *testing.B) {
 		to := start(ctx, b, cluster.Options{Binary: binaries.etcd})
 		feeding, stop := context.WithCancelCause(ctx)
 		b.StartTimer()
-		err := replay.RunRollback(feeding, replay.RollbackConfig{From: client, To: connect(b, to.Endpoints()...), OnProgress: func(p replay.RollbackProgress) {
+		copied := connect(b, to.Endpoints()...)
+		err := replay.RunRollback(feeding, replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
 			if p.Reached >= p.Current {
 				stop(errors.New("it has all"))
 			}

@@ -17,7 +17,10 @@ import (
 // backConfig configures a rollback to the source, which stands in for etcd. The low MaxTxnOps sends
 // one revision at a time, because kvd may skip revisions if transactions conflict.
 func (c *migrateCommand) backConfig() replay.RollbackConfig {
-	return replay.RollbackConfig{From: c.to, To: c.from, MaxTxnOps: 7, OnTrouble: func(err error) { c.x.Note("retrying: %v", err) }}
+	return replay.RollbackConfig{
+		From: c.to, To: c.from, MaxTxnOps: 7, Dir: c.dir, ClientsMoved: true, AllowWeakerAuth: c.x.keepsUsers(),
+		OnTrouble: func(err error) { c.x.Note("retrying: %v", err) },
+	}
 }
 
 func migrateBack(ctx context.Context, c *migrateCommand) error {

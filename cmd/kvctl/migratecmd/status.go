@@ -327,7 +327,7 @@ func (s *moveStatus) show(out io.Writer) error {
 			line("", "%v", s.foreign)
 		case s.SourceClosed:
 			line("", "its writes are stopped")
-		case s.SourceFed && s.RollbackProblem != "":
+		case s.SourceFed && s.RollbackLost:
 			line("", "it is reserved for a rollback; no other client may write to it")
 		case s.SourceFed:
 			line("", "%s keeps it in sync while it runs; no other client may write to it", s.cluster.Command("migrate back"))

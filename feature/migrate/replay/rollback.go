@@ -156,6 +156,7 @@ func RunRollback(ctx context.Context, cfg RollbackConfig) error {
 func newReplicator(cfg RollbackConfig) *replicator {
 	c := &replicator{RollbackConfig: cfg}
 	c.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
+	c.trouble.Store(new(""))
 	c.OnTrouble = func(err error) {
 		c.trouble.Store(new(err.Error()))
 		if cfg.OnTrouble != nil {

@@ -115,6 +115,9 @@ func (c *replicator) watchEtcd(ctx context.Context) error {
 		if diverged != nil {
 			return diverged
 		}
+		if c.reached.Load() >= c.current.Load() {
+			c.trouble.Store(new("")) // both clusters respond, and nothing waits to be sent
+		}
 	}
 	return context.Cause(ctx)
 }

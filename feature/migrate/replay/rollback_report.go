@@ -23,12 +23,12 @@ const (
 )
 
 // keepReporting reports the progress until ctx ends. A failure that is being retried is included if
-// the etcd has not advanced since the previous report although it is behind.
+// the etcd has not advanced since the previous report.
 func (c *replicator) keepReporting(ctx context.Context) error {
 	var before int64
 	for range timeutil.Every(ctx, reportInterval) {
 		reached := c.reached.Load()
-		if reached != before || reached >= c.current.Load() {
+		if reached != before {
 			c.trouble.Store(new(""))
 		}
 		before = reached
