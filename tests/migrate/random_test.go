@@ -21,7 +21,12 @@ import (
 )
 
 // requests generates random requests on a few keys and lease IDs, so that they often collide.
-type requests struct{ *rand.Rand }
+type requests struct {
+	*rand.Rand
+	// plain disables ignore_value and ignore_lease. etcd crashes on them if the same transaction has
+	// deleted the key.
+	plain bool
+}
 
 func (r requests) oneIn(n int) bool { return r.IntN(n) == 0 }
 
@@ -44,7 +49,7 @@ func (r requests) rangeEnd(key []byte) []byte {
 func (r requests) lease() int64 { return 1 + r.Int64N(4) }
 
 func (r requests) put() *pb.PutRequest {
-	put := &pb.PutRequest{Key: r.key(), IgnoreValue: r.oneIn(10), IgnoreLease: r.oneIn(10)}
+	put := &pb.PutRequest{Key: r.key(), IgnoreValue: !r.plain && r.oneIn(10), IgnoreLease: !r.plain && r.oneIn(10)}
 	if !put.IgnoreValue {
 		put.Value = fmt.Append(nil, r.Int())[:r.IntN(4)]
 		if r.oneIn(40) {
@@ -116,7 +121,7 @@ func (r requests) send(ctx context.Context, t *testing.T, client *clientv3.Clien
 		case 5, 6, 7:
 			_, err = kv.Txn(ctx, r.repeating())
 		case 8, 9, 10, 11, 12:
-			_, err = kv.Put(ctx, r.put())
+			_, err = kv.Put(ctx, requests{Rand: r.Rand}.put())
 		default:
 			_, err = kv.Txn(ctx, r.txn(2))
 		}
@@ -141,7 +146,7 @@ func requireSameLeases(ctx context.Context, t *testing.T, a, b *clientv3.Client)
 // Random requests reach the other cluster unchanged, through a migration, its rollback and a mirror.
 func TestRandomRequestsSurviveMigrationAndRollback(t *testing.T) {
 	t.Parallel()
-	ctx, r := testContext(t), requests{testutil.SharedRand(testutil.NewSeed(t))}
+	ctx, r := testContext(t), requests{Rand: testutil.SharedRand(testutil.NewSeed(t))}
 	// The etcds need room for the compare that replication adds to a request of the maximum size.
 	roomy := cluster.Options{Binary: binaries.etcd, Args: []string{"--max-request-bytes=2000000"}}
 	etcd, mirror := connect(t, start(ctx, t, roomy).Endpoints()...), connect(t, start(ctx, t, roomy).Endpoints()...)
@@ -151,6 +156,7 @@ func TestRandomRequestsSurviveMigrationAndRollback(t *testing.T) {
 	}
 
 	// One round is in the snapshot, and the standby follows the other.
+	r.plain = true
 	r.send(ctx, t, etcd)
 	forward := carry(ctx, t, etcd, kvd)
 	waitFor(ctx, t, "the copy is complete", func() bool { return reached(ctx, kvd) > 1 })
@@ -176,6 +182,7 @@ func TestRandomRequestsSurviveMigrationAndRollback(t *testing.T) {
 		require.Equal(t, sides[0], sides[1])
 	}
 	copyAll()
+	r.plain = false
 	config := replay.RollbackConfig{From: kvd, To: etcd, ClientsMoved: true, Force: true}
 	for round := range 3 {
 		var back *rollback
