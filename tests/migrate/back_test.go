@@ -37,10 +37,11 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 		runCtx, stop := context.WithCancelCause(ctx)
 		ended := make(chan error, 1)
 		go func() {
-			ended <- replay.RunRollback(runCtx, replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
+			config := replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
 				reached.Store(p.Reached)
 				skipped.Store(max(skipped.Load(), p.Skipped))
-			}})
+			}}
+			ended <- replay.RunRollback(runCtx, config)
 		}()
 		return func() {
 			stop(killed)
@@ -137,11 +138,12 @@ func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 		must(client.Compact(ctx, revision, opts...))
 		run, stop := context.WithCancelCause(ctx)
 		defer stop(nil)
-		return revision, replay.RunRollback(run, replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
+		config := replay.RollbackConfig{From: client, To: copied, ClientsMoved: true, OnProgress: func(p replay.RollbackProgress) {
 			if p.Reached >= revision {
 				stop(caughtUp)
 			}
-		}})
+		}}
+		return revision, replay.RunRollback(run, config)
 	}
 	for range 2 {
 		revision, err := writeAndResume()

@@ -23,8 +23,8 @@ import (
 // requests generates random requests on a few keys and lease IDs, so that they often collide.
 type requests struct {
 	*rand.Rand
-	// plain disables ignore_value and ignore_lease. etcd crashes on them if the same transaction has
-	// deleted the key.
+	// plain disables ignore_value and ignore_lease. etcd crashes on them if the same transaction
+	// has deleted the key.
 	plain bool
 }
 
@@ -41,7 +41,7 @@ func (r requests) key() []byte {
 	return key
 }
 
-// rangeEnd selects one key, all keys from it on, a prefix, or a range that may be empty or inverted.
+// rangeEnd selects one key, all keys from it on, a prefix, or a range that may be inverted.
 func (r requests) rangeEnd(key []byte) []byte {
 	return [][]byte{nil, nil, {0}, []byte(clientv3.GetPrefixRangeEnd(string(key))), r.key()}[r.IntN(5)]
 }
@@ -143,7 +143,7 @@ func requireSameLeases(ctx context.Context, t *testing.T, a, b *clientv3.Client)
 	waitFor(ctx, t, "both clusters have the same leases", func() bool { return slices.Equal(ids(a), ids(b)) })
 }
 
-// Random requests reach the other cluster unchanged, through a migration, its rollback and a mirror.
+// Random requests arrive unchanged through a migration, its rollback and a mirror.
 func TestRandomRequestsSurviveMigrationAndRollback(t *testing.T) {
 	t.Parallel()
 	ctx, r := testContext(t), requests{Rand: testutil.SharedRand(testutil.NewSeed(t))}

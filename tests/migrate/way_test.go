@@ -255,7 +255,8 @@ func wholeWay(t *testing.T, tenant string) {
 	told("clients have worked with kvd")
 
 	back := func(more ...string) *exec.Cmd {
-		return exec.CommandContext(ctx, binaries.kvctl, slices.Concat(flags, []string{"migrate", "back", "--clients-moved", "--to", strings.Join(lines, ",")}, more)...)
+		args := []string{"migrate", "back", "--clients-moved", "--to", strings.Join(lines, ",")}
+		return exec.CommandContext(ctx, binaries.kvctl, slices.Concat(flags, args, more)...)
 	}
 	fed := func() {
 		t.Helper()

@@ -103,8 +103,8 @@ type moveStatus struct {
 	Next     string        `json:"next"`
 	// SourceForeign is set if another migration has fenced or reserved the source.
 	SourceForeign bool `json:"source_foreign"`
-	// RollbackProblem is the reason why the etcd of `kvctl migrate back` is not in sync. RollbackLost
-	// is set if it can no longer catch up.
+	// RollbackProblem is the reason why the etcd of `kvctl migrate back` is not in sync.
+	// RollbackLost is set if it can no longer catch up.
 	RollbackProblem string `json:"rollback_problem,omitempty"`
 	RollbackLost    bool   `json:"rollback_lost"`
 

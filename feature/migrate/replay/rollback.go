@@ -44,9 +44,9 @@ import (
 // Invariants:
 //
 //   - The etcd's history is a prefix of kvd's. A write that this run did not send shows as an
-//     unexpected revision, or as a bundle that is complete too early, whose events are then compared.
-//   - A stock etcd cannot accept only this process's writes. It is therefore reserved and opened only
-//     after the operator has confirmed that no other client uses it. Proxies avoid it until Turn.
+//     unexpected revision, or as a bundle that is complete too early. That bundle is verified.
+//   - A stock etcd cannot accept only this process's writes. It is therefore opened only after the
+//     operator has confirmed that no other client uses it. Proxies avoid it until Turn.
 //   - If kvd has authentication enabled, a revision is sent only after the etcd has the users and
 //     roles that kvd had at some time after that revision (rollback_users.go).
 //   - The etcd's compaction revision follows kvd's (rollback_space.go).
@@ -134,7 +134,7 @@ type replicator struct {
 	queue   *sendQueue
 	// partial collects a revision that arrives in parts.
 	partial *step
-	// etcdUsers are the etcd's users and roles, which match authVersion of kvd's. usersMu guards both.
+	// usersMu guards the etcd's users and roles, and the version of kvd's that they match.
 	usersMu     sync.Mutex
 	etcdUsers   *etcdfile.Auth
 	authVersion source.AuthVersion

@@ -45,7 +45,8 @@ func (c *replicator) keepSpace(ctx context.Context) error {
 				return errFull
 			}
 			// Keep the last revision's events, which the next run compares with kvd's.
-			if goal = min(goal, reached-1); len(alarms) > 0 {
+			goal = min(goal, reached-1)
+			if len(alarms) > 0 {
 				goal = reached - 1
 			}
 			if goal > max(compacted, 1) {

@@ -89,7 +89,9 @@ func (c *replicator) copyUsers(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	for _, change := range authChanges(c.etcdUsers, want) {
+	changes := authChanges(c.etcdUsers, want)
+	c.etcdUsers = nil // unknown if the changes are interrupted
+	for _, change := range changes {
 		err := c.retrier.Do(ctx, "copying users and roles", func(ctx context.Context) error {
 			return c.To.ActiveConnection().Invoke(ctx, change.method, change.request, new(source.RawFrame), source.Verbatim)
 		})
