@@ -95,7 +95,8 @@ func requireSameHistory(ctx context.Context, t *testing.T, a, b *clientv3.Client
 
 // rollbackPair starts an empty kvd and an empty etcd.
 func rollbackPair(ctx context.Context, t *testing.T, etcdArgs ...string) (fresh, old *cluster.Cluster, config replay.RollbackConfig) {
-	fresh, old = start(ctx, t, cluster.Options{Binary: binaries.kvd}), start(ctx, t, cluster.Options{Binary: binaries.etcd, Args: etcdArgs})
+	fresh = start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--bcrypt-cost=4"}})
+	old = start(ctx, t, cluster.Options{Binary: binaries.etcd, Args: etcdArgs})
 	config = replay.RollbackConfig{From: connect(t, fresh.Endpoints()...), To: connect(t, old.Endpoints()...), ClientsMoved: true}
 	waitFor(ctx, t, "kvd is at its final level", func() bool {
 		_, err := fresh.Kvctl(ctx, binaries.kvctl, "migrate", "back", "--abandon")
@@ -143,7 +144,7 @@ func TestRollbackReplaysLargeRevisions(t *testing.T) {
 	back := startRollback(ctx, t, config)
 	commit := func(ops ...clientv3.Op) int64 { return must(kvd.Txn(ctx).Then(ops...).Commit()).Header.Revision }
 
-	// Every sixth key has the lease. Its keys fit into no request, and the others into no watch part.
+	// Every sixth key has the lease. Those keys exceed a request, and the others a watch part.
 	lease := must(kvd.Grant(ctx, 600)).ID
 	for at := 0; at < 2400; at += 120 {
 		var ops []clientv3.Op
