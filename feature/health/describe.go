@@ -114,6 +114,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	if p := standby.Problem(to); p != nil {
 		out.Problems = append(out.Problems, p)
 	}
+	migrate.DescribeRollback(out, v, to)
 	return out
 }
 

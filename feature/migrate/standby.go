@@ -20,6 +20,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Placement is the part of the placement node that Standby needs.
@@ -124,6 +125,7 @@ func (s *Standby) now() *kvdpb.StandbyStatus {
 	v := s.cfg.Placement.View()
 	b := v.Standby()
 	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), Restored: v.Restored(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
+	now.Rollback = v.Rollback()
 	if b != nil {
 		now.Reached, now.Copying = v.WindowEnd-1, v.Auth.Standby().Copying
 	}
@@ -202,6 +204,12 @@ func (s *Standby) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvd
 	cmd := &kvdpb.StandbyCommand{Session: req.Session}
 	var err error
 	switch p, c := req.Progress, req.Comparison; {
+	case req.Rollback != nil:
+		req.Rollback.AtMs, err = time.Now().UnixMilli(), checkName("the rollback's report", req.Rollback.Etcd+req.Rollback.Problem)
+		if s.cfg.Placement.View().Level() < version.Level11 {
+			err = status.Errorf(codes.FailedPrecondition, "kvd: a rollback's report needs cluster compatibility level %d", version.Level11)
+		}
+		cmd.Step = &kvdpb.StandbyCommand_Rollback{Rollback: req.Rollback}
 	case p != nil && c == nil:
 		p.AtMs, err = time.Now().UnixMilli(), checkName("the progress report", p.Feeder+p.Phase)
 		cmd.Step = &kvdpb.StandbyCommand_Progress{Progress: p}

@@ -30,7 +30,7 @@ func (v *View) Hash() (uint64, error) {
 		Dead: slices.Sorted(maps.Keys(v.dead)), Removed: v.RemovedMembers(), NextShard: v.nextShard, NextReplica: v.ReplicaID,
 		WindowEnd: v.WindowEnd, CompactRevision: v.CompactRevision, Ownership: v.Ownership.Proto(), Released: v.Released,
 		Auth: withoutErrorTexts(v.Auth.Proto()), Alarms: v.Alarms, Downgrade: v.Downgrade, Settings: v.Settings, SettingsVersion: v.SettingsVersion,
-		Standby: v.standby, Origin: v.origin, HistoryFloor: v.historyFloor, Times: v.times.blocks, Backup: v.backup,
+		Standby: v.standby, Origin: v.origin, Rollback: v.rollback, HistoryFloor: v.historyFloor, Times: v.times.blocks, Backup: v.backup,
 		Limits: v.limits, Tenants: v.tenants, LastTenant: v.lastTenant, UsedTenantPorts: v.usedPorts,
 		ReplicasLimited: v.ReplicasLimited, ReplicasScale: v.replicasScale, MergedEntries: v.MergedEntries, Incarnation: v.Incarnation,
 		BaseTerm: v.BaseTerm,

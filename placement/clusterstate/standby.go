@@ -41,6 +41,9 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	if f := c.GetFollow(); f != nil {
 		return s.followSource(f)
 	}
+	if r := c.GetRollback(); r != nil {
+		return s.recordRollback(r)
+	}
 	b := s.standby
 	switch {
 	case b == nil:

@@ -73,6 +73,8 @@ type State struct {
 	// standby is nil unless the cluster is a standby. It is replaced, never modified in place.
 	// setStandby keeps Auth consistent with it.
 	standby *kvdpb.Standby
+	// rollback is the latest report on the etcd that is kept in sync for a rollback, or nil.
+	rollback *kvdpb.RollbackReport
 	// origin describes the source cluster that this cluster replaced at a migration's cutover, if
 	// any.
 	origin  *kvdpb.StandbyOrigin
@@ -362,6 +364,7 @@ func (s *State) meta() *kvdpb.PlacementState {
 		Downgrade:       s.downgrade,
 		Standby:         s.standby,
 		Origin:          s.origin,
+		Rollback:        s.rollback,
 		HistoryFloor:    s.historyFloor,
 		Backup:          s.backup,
 		LastTenant:      s.lastTenant,
@@ -414,7 +417,7 @@ func (s *State) setMeta(p *kvdpb.PlacementState) {
 	s.Level = version.Level(p.GetLevel())
 	s.Alarms = p.GetAlarms()
 	s.downgrade = p.GetDowngrade()
-	s.standby, s.origin = p.GetStandby(), p.GetOrigin()
+	s.standby, s.origin, s.rollback = p.GetStandby(), p.GetOrigin(), p.GetRollback()
 	s.historyFloor, s.times, s.backup = p.GetHistoryFloor(), Times{p.GetTimes()}, p.GetBackup()
 	s.limits, s.tenants, s.lastTenant = p.GetLimits(), p.GetTenants(), p.GetLastTenant()
 	s.usedPorts = p.GetUsedTenantPorts()

@@ -79,6 +79,7 @@ type View struct {
 	Downgrade *kvdpb.Downgrade
 	standby   *kvdpb.Standby
 	origin    *kvdpb.StandbyOrigin
+	rollback  *kvdpb.RollbackReport
 }
 
 // Initialized reports whether the bootstrap entry, which creates the cluster, has been applied.
@@ -177,6 +178,7 @@ func (s *State) View(old *View, index uint64) *View {
 		Downgrade:       s.downgrade,
 		standby:         s.standby,
 		origin:          s.origin,
+		rollback:        s.rollback,
 		historyFloor:    s.historyFloor,
 		times:           s.times,
 		backup:          s.backup,

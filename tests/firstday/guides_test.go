@@ -227,7 +227,8 @@ func migrationGuides(t *testing.T, programs string) {
 	sh := p.sh
 	from, to, proxy := source.Members[0].Address, "https://"+p.address("m1"), testutil.LoopbackAddress(t)
 	addresses := []string{"10.0.0.1:2379", from, "export KVCTL_ENDPOINTS=http://10.0.1.1:2379", "kvctl context use prod"}
-	old.run(t, "kvctl put /app/hello world && kvctl lease grant 3600") // the rollback has to renew the lease
+	addresses = append(addresses, "migrate back", "migrate back --allow-weaker-auth") // only the new cluster has users
+	old.run(t, "kvctl put /app/hello world && kvctl lease grant 3600")                // the rollback has to renew the lease
 
 	follow(t, "migration.md", sh, addresses, func(t *testing.T, g *guide) {
 		g.run("migrate check")

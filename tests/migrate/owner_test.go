@@ -99,13 +99,14 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	syncing, stop := context.WithCancel(ctx)
 	defer stop()
 	rollback := replay.RollbackConfig{From: to, To: connect(t, follower), OnProgress: func(replay.RollbackProgress) { stop() }}
+	rollback.ClientsMoved, rollback.AllowWeakerAuth = true, true
 	require.ErrorIs(t, replay.RunRollback(syncing, rollback), context.Canceled)
 	require.Greater(t, must(from.Status(ctx, follower)).RaftTerm, before.RaftTerm)
 	rehearsalChangesNothing()
 
 	for range 2 {
 		out, err := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "--user", "root:secret",
-			"migrate", "back", "--switch", "--to", follower).CombinedOutput()
+			"migrate", "back", "--switch", "--allow-weaker-auth", "--to", follower).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		require.ErrorContains(t, replay.RunRollback(ctx, replay.RollbackConfig{From: to, To: from}), "already complete")
 		require.Empty(t, must(from.RoleList(ctx)).Roles)
@@ -138,7 +139,7 @@ func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
 	require.Contains(t, m.status().Next, "--force")
 	syncing, stop := context.WithCancel(ctx)
 	defer stop()
-	rollback := replay.RollbackConfig{From: kvd, To: etcd, Force: true, OnProgress: func(replay.RollbackProgress) { stop() }}
+	rollback := replay.RollbackConfig{From: kvd, To: etcd, Force: true, ClientsMoved: true, OnProgress: func(replay.RollbackProgress) { stop() }}
 	require.ErrorIs(t, replay.RunRollback(syncing, rollback), context.Canceled)
 	require.Error(t, must(fence.ReadReservation(ctx, etcd)).Check(1))
 
@@ -153,8 +154,10 @@ func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
 	must(replacement.Put(ctx, "k", "v"))
 	must(killed.Acquire(ctx, replacement)) // a snapshot contains the alarms
 	forgotten := make(chan error, 1)
-	go func() { forgotten <- replay.RunRollback(ctx, replay.RollbackConfig{From: kvd, To: replacement}) }()
-	require.Equal(t, first.Revision, must(replay.Turn(ctx, replay.RollbackConfig{From: kvd, To: replacement})))
+	go func() {
+		forgotten <- replay.RunRollback(ctx, replay.RollbackConfig{From: kvd, To: replacement, ClientsMoved: true})
+	}()
+	require.Equal(t, first.Revision, must(replay.Turn(ctx, replay.RollbackConfig{From: kvd, To: replacement, ClientsMoved: true})))
 	require.ErrorContains(t, <-forgotten, "no longer reserved")
 	require.NotContains(t, m.status().Next, "alarm disarm")
 	require.ErrorIs(t, last(replay.Turn(ctx, replay.RollbackConfig{From: kvd, To: etcd})), fence.ErrForeign)

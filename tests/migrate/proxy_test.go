@@ -207,7 +207,8 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	// etcd is killed once. A proxy that starts during that replication must not route to the etcd
 	// yet.
 	feeding, err := cluster.StartProcess(cluster.ProcessOptions{
-		Path: binaries.kvctl, Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--force", "--to", strings.Join(old.Endpoints(), ",")},
+		Path: binaries.kvctl,
+		Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--clients-moved", "--force", "--to", strings.Join(old.Endpoints(), ",")},
 	})
 	require.NoError(t, err)
 	waitFor(ctx, t, "the etcd is fed", func() bool {

@@ -88,7 +88,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			reporter.say("The cluster has taken the source's place after revision %d. "+
 				"Writes were paused for %.1f s.\nPoint clients at the new endpoints. To be able to roll back, run: %s",
 				turned.Revision, turned.Pause.Seconds(),
-				m.cluster.Command("migrate back --to %s", migrateclient.SourceName(m.source)+m.from.credentialFlags("to")))
+				m.cluster.Command("migrate back --to %s --clients-moved", migrateclient.SourceName(m.source)+m.from.credentialFlags("to")))
 			for _, item := range leftBehind {
 				reporter.say("Not copied: %s.", output.OneLine(item))
 			}

@@ -22,6 +22,9 @@ const ownerPrefix = reserved + "-by-"
 
 func ownerRole(incarnation uint64) string { return fmt.Sprintf("%s%016x", ownerPrefix, incarnation) }
 
+// IsReservation reports whether a role is one that Reserve adds.
+func IsReservation(role string) bool { return role == reserved || strings.HasPrefix(role, ownerPrefix) }
+
 // Reservation describes the roles that Reserve has added to a cluster.
 type Reservation struct {
 	// Active means that the cluster is not ready for clients.
