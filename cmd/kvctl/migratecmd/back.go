@@ -54,7 +54,7 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
-			if moved, _ := cmd.Flags().GetBool("clients-moved"); turn && !moved {
+			if turn && !settings.ClientsMoved {
 				if err := checkRejectsClients(cmd.Context(), kvd); err != nil {
 					return err
 				}
