@@ -92,11 +92,11 @@ func TestCapacityWarningAllowsForTheFailuresThatTheClusterSurvives(t *testing.T)
 		}
 		return describeDisks(&kvdpb.StatusResponse{Zones: zones, FaultTolerance: &kvdpb.FaultTolerance{Failures: 1}}, d, d, d, d, d, d)
 	}
-	require.Empty(t, describe(250, true).Warnings, "58% full")
+	require.Empty(t, describe(380, true).Warnings, "48% full")
 	require.Empty(t, describe(200, false).Warnings, "64% full, and five members can hold the data")
 	s := describe(200, true)
-	require.Equal(t, `the cluster is 64% full: it can hold about 400 MB more, but after the loss of zone "a", repair would lack about 120 MB`, s.Warnings[0].What)
-	require.EqualValues(t, 120e6, s.Capacity.RepairShortfallBytes)
+	require.Equal(t, `the cluster is 64% full: it can hold about 400 MB more, but after the loss of zone "a", repair would lack about 462 MB`, s.Warnings[0].What)
+	require.InDelta(t, 462e6, s.Capacity.RepairShortfallBytes, 1e6)
 
 	d := [2]int64{525, 240}
 	s = describeDisks(&kvdpb.StatusResponse{FaultTolerance: &kvdpb.FaultTolerance{Failures: 1}}, d, d, d, d)

@@ -34,6 +34,8 @@ type Capacity struct {
 	overQuota bool
 	// blocked caches the result of RemovalBlocked.
 	blocked *bool
+	// outageLimit caches the limit of MayFitInOutage.
+	outageLimit limit
 }
 
 type memberSpace struct {
@@ -66,6 +68,8 @@ type Item struct {
 	Bytes int64
 	// Tenant is set for a tenant's member, which does not count toward its host's quota.
 	Tenant bool
+	// Unmeasured is set if Bytes is 0 because the size is unknown.
+	Unmeasured bool
 }
 
 // A disk is low on space if less than 1/lowDivisor of it, and less than maxLow, is free above the
@@ -169,11 +173,15 @@ func (c *Capacity) addTenants() {
 }
 
 // Shard returns a replica of a shard. Its size is 0 if it is unknown.
-func (c *Capacity) Shard(id uint64) Item { return Item{Bytes: c.space.Shards[id]} }
+func (c *Capacity) Shard(id uint64) Item {
+	bytes, known := c.space.Shards[id]
+	return Item{Bytes: bytes, Unmeasured: !known}
+}
 
 // Tenant returns a member of a tenant. Its size is 0 if it is unknown.
 func (c *Capacity) Tenant(number uint32) Item {
-	return Item{Bytes: c.space.Tenants[number], Tenant: true}
+	bytes, known := c.space.Tenants[number]
+	return Item{Bytes: bytes, Tenant: true, Unmeasured: !known}
 }
 
 // Add records that a member will receive an item.

@@ -16,6 +16,8 @@
 //
 //   - No copy takes the space that its receiver keeps for writes. [Capacity.Fits] defines that
 //     space, and includes the receiver's own check.
+//   - The repair of members that are down leaves half of the space that was free before the outage
+//     (see [Capacity.MayFitInOutage]).
 //   - A move for space leaves the receiver less full than the giver was, by a margin. So the sorted
 //     list of all fullness values falls with each move, and moves never form a cycle.
 //   - A move that only evens out counts leaves the receiver below the fullness at which moves for

@@ -120,7 +120,7 @@ func (c *Capacity) Shortfall(id uint64) int64 {
 // RepairShortfall returns how many bytes repair could not place if the given members failed. It is
 // 0 if that is unknown, or if every member already has a replica of every shard.
 func (c *Capacity) RepairShortfall(failed []uint64) int64 {
-	zones, members := c.sizes(c.forCopies, failed)
+	zones, members := c.sizes(c.forOutageOf(failed), failed)
 	if _, all := c.sizes(c.forCopies, nil); all <= c.layout.Replicas {
 		return 0
 	}

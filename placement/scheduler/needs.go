@@ -210,7 +210,7 @@ func (s *ShardPlan) Waiting() (all []WaitingCopy) {
 // and the list of operations both use it, so that they agree.
 func (s *ShardPlan) waitsForSpace(d *kvdpb.Descriptor) (WaitingCopy, bool) {
 	candidates, forZones := s.candidates(d)
-	if len(candidates) == 0 || !s.measure() || s.reserved(d.Shard) != nil ||
+	if len(candidates) == 0 || !s.measure() || s.reserved(d.Shard) != nil || s.inOutage(d) && s.capacity.Shard(d.Shard).Unmeasured ||
 		slices.ContainsFunc(candidates, func(st *memberState) bool { return !s.capacity.Measured(st.id) || s.fits(d, st) }) {
 		return WaitingCopy{}, false
 	}
@@ -219,6 +219,8 @@ func (s *ShardPlan) waitsForSpace(d *kvdpb.Descriptor) (WaitingCopy, bool) {
 		reason = "several replicas share a zone, and the other zones have no space"
 	} else if s.onlyHandsOver(d) {
 		reason = "the data of the member that is being removed does not fit on the other members"
+	} else if slices.ContainsFunc(candidates, func(st *memberState) bool { return s.capacity.Fits(st.id, s.capacity.Shard(d.Shard)) }) {
+		reason = "the remaining space is kept for writes until the members that are down return or are removed"
 	}
 	return WaitingCopy{d.Shard, reason, forZones}, true
 }

@@ -29,7 +29,15 @@ func (s *ShardPlan) fits(d *kvdpb.Descriptor, st *memberState) bool {
 	if s.onlyHandsOver(d) {
 		return s.capacity.MayTakeOver(st.id, s.capacity.Shard(d.Shard))
 	}
+	if s.inOutage(d) {
+		return s.capacity.MayFitInOutage(st.id, s.capacity.Shard(d.Shard))
+	}
 	return s.capacity.MayFit(st.id, s.capacity.Shard(d.Shard))
+}
+
+// inOutage reports whether a shard has a voter on a member that is gone, but was not removed.
+func (s *ShardPlan) inOutage(d *kvdpb.Descriptor) bool {
+	return replication.Voters(d, func(id uint64) bool { return s.stateOf(id).gone && s.stateOf(id).belongs }) > 0
 }
 
 // onlyHandsOver reports whether a shard has enough running voters, and needs a copy only because

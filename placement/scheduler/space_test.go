@@ -218,7 +218,7 @@ func TestStuckCopiesDoNotDelayOtherRepairs(t *testing.T) {
 }
 
 func TestRepairOfZoneLeavesSpaceForWritesAndSpreadsAgain(t *testing.T) {
-	for _, size := range []int64{1500, 1600, 1750, 2000} { // 80% to 60% full
+	for _, size := range []int64{1500, 1600, 1750, 2000, 2300, 2500} { // 80% to 48% full
 		for _, quota := range []bool{false, true} {
 			c := newSizedCluster(t, 6, 24, 10000)
 			c.Elastic.Settings = &kvdpb.ClusterSettings{Replicas: new(uint32(3))}
@@ -235,9 +235,9 @@ func TestRepairOfZoneLeavesSpaceForWritesAndSpreadsAgain(t *testing.T) {
 			c.lost = "c"
 			c.settle()
 			for id := range c.disks {
-				require.LessOrEqual(t, int64(100*c.replicasOn(id)), size*9/10, "member %d of size %d", id, size)
+				require.GreaterOrEqual(t, size-int64(100*c.replicasOn(id)), (size-1200)/2, "member %d of size %d", id, size)
 			}
-			require.Equal(t, size < 2000, len(c.plan().Waiting()) > 0, "size %d", size)
+			require.Equal(t, size < 2500, len(c.plan().Waiting()) > 0, "size %d", size)
 
 			c.lost = ""
 			c.settle()

@@ -231,7 +231,7 @@ func (p *TenantPlan) runs(t *kvdpb.Tenant) bool {
 func (p *TenantPlan) spare(t *kvdpb.Tenant, beside []Host, handover bool) (Host, bool) {
 	return p.best(t.Number, beside, func(h Host) bool {
 		_, tenantMember := clusterstate.TenantMemberOn(t, h.ID)
-		return h.Alive && tenantMember == nil && p.fits(t.Number, h, handover)
+		return h.Alive && tenantMember == nil && p.fits(t, h, handover)
 	})
 }
 

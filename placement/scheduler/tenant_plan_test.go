@@ -156,8 +156,8 @@ func TestTenantIsCopiedOnlyIfItLeavesSpaceForWrites(t *testing.T) {
 		size int64
 		want string
 	}{
-		{"a repair fits", "1 2 3:lost 4", "", "1 2 3", 115, "1 2 -3 +4"},
-		{"a repair would fill the disk", "1 2 3:lost 4", "", "1 2 3", 105, ""},
+		{"a repair fits", "1 2 3:lost 4", "", "1 2 3", 200, "1 2 -3 +4"},
+		{"a repair would take most of the free space", "1 2 3:lost 4", "", "1 2 3", 150, ""},
 		{"a handover fits", "1 2 4", "3", "1 2 3", 115, "1 2 -3 +4"},
 		{"a removed host keeps what fits nowhere", "1 2 4", "3", "1 2 3", 105, ""},
 		{"unless it is down", "1 2 4", "3:down", "1 2 3", 105, "1 2 -3"},

@@ -20,12 +20,21 @@ func (p *TenantPlan) overflow(tenant uint32, h Host) int {
 
 // fits reports whether a repair may copy a tenant to a host. handover means that the copy only
 // replaces a running host that is being removed.
-func (p *TenantPlan) fits(tenant uint32, h Host, handover bool) bool {
-	c := p.Capacity
-	if c != nil && handover {
-		return c.MayTakeOver(h.ID, c.Tenant(tenant))
+func (p *TenantPlan) fits(t *kvdpb.Tenant, h Host, handover bool) bool {
+	onLostHost := func(s *kvdpb.Seat) bool {
+		host, _ := p.host(s.Host)
+		return host.Lost && s.State != kvdpb.Seat_GONE
 	}
-	return c == nil || c.MayFit(h.ID, c.Tenant(tenant))
+	switch c := p.Capacity; {
+	case c == nil:
+		return true
+	case handover:
+		return c.MayTakeOver(h.ID, c.Tenant(t.Number))
+	case slices.ContainsFunc(t.Seats, onLostHost):
+		return c.MayFitInOutage(h.ID, c.Tenant(t.Number))
+	default:
+		return c.MayFit(h.ID, c.Tenant(t.Number))
+	}
 }
 
 // lacksSuccessors reports whether a tenant's members on removed hosts need successors for which the
@@ -39,7 +48,7 @@ func (p *TenantPlan) lacksSuccessors(t *kvdpb.Tenant, patient bool) bool {
 			missing--
 		case tenantMember == nil && (h.Alive || patient):
 			free++
-			if h.Alive && p.fits(t.Number, h, true) {
+			if h.Alive && p.fits(t, h, true) {
 				fitting++
 			}
 		}
