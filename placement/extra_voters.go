@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/kvd-io/kvd/internal/eventlog"
 	"github.com/kvd-io/kvd/internal/replication"
@@ -72,8 +71,8 @@ func (k *groupKeeper) votersToAdd(v *clusterstate.View, inRaft map[uint64]uint64
 	if len(inRaft) == 0 || k.cfg.Voters == nil || !clusterstate.OrDefault(v.Settings.Repair, true) {
 		return nil
 	}
-	absent, now, after := absences(k.absent()), time.Now(), clusterstate.RepairAfter(v.Settings)
-	return chooseExtraVoters(v.Members, inRaft, func(id uint64) bool { return absent.away(id, now, after) }, usable)
+	snap := k.snapshot(v)
+	return chooseExtraVoters(v.Members, inRaft, snap.Gone, func(id uint64) bool { return usable(id) && !snap.Hung[id] })
 }
 
 // chooseExtraVoters returns the members that should become extra voters, in order. inRaft holds the

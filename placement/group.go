@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduler"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -109,8 +110,8 @@ type groupKeeper struct {
 	// dispensable records since when the cluster could do without each member that is being
 	// removed.
 	dispensable absences
-	// absent is [Node.Absences].
-	absent func() map[uint64]time.Time
+	// snapshot is [Node.Snapshot].
+	snapshot func(*clusterstate.View) scheduler.Snapshot
 }
 
 // run reconciles the group's raft membership with the cluster state while this member is the

@@ -57,7 +57,7 @@ func NewNode(cfg Config) (*Node, error) {
 	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake(),
 		firstLease: n.sequencing.firstLease}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}
-	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake(), absent: n.Absences}
+	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake(), snapshot: n.Snapshot}
 	n.scheduler = newSchedulerLoop(l, n.updates, n.group.follow)
 	n.raiser = &raiser{local: l, updates: n.updates}
 	return n, nil

@@ -34,9 +34,10 @@ type schedulerLoop struct {
 	times   struct {
 		sync.Mutex
 		absences absences
+		hangs    hangs
 	}
 	space spaceCache
-	// lost is signaled when the connection to another member is lost.
+	// lost is signaled when the connection to another member is lost, or its disk hangs.
 	lost wake
 	// checkVoters wakes the groupKeeper, which makes up for voters that stay down.
 	checkVoters wake
@@ -65,7 +66,7 @@ func newSchedulerLoop(l *local, updates *updater, checkVoters wake) *schedulerLo
 	s := &schedulerLoop{local: l, updates: updates, checkVoters: checkVoters, lost: newWake(), jobEnded: newWake(),
 		calls: make(chan func()), merges: map[*scheduler.Operation]*mergeStart{}, began: time.Now(),
 		timer: newRetryTimer(scheduleEvery, scheduleEvery)}
-	s.times.absences = absences{}
+	s.times.absences, s.times.hangs = absences{}, hangs{}
 	return s
 }
 
@@ -125,6 +126,7 @@ func (s *schedulerLoop) round(load *scheduler.Load, asked bool) (steps []takenSt
 				return space
 			}
 		}
+		snap.Stalled = sync.OnceValue(func() map[uint64]bool { return s.checkDisks(s.ctx, true) })
 		decided, again := s.core.Decide(snap, time.Since(s.began))
 		within(again)
 		steps = s.carryOut(decided)
@@ -151,7 +153,7 @@ func (s *schedulerLoop) lead() bool {
 
 // snapshot returns the cluster as this member sees it, without measurements.
 func (s *schedulerLoop) snapshot(v *clusterstate.View) scheduler.Snapshot {
-	snap := scheduler.Snapshot{View: v, Down: map[uint64]time.Duration{}, MayReturn: s.cfg.MayReturn}
+	snap := scheduler.Snapshot{View: v, Down: map[uint64]time.Duration{}, Hung: map[uint64]bool{}, MayReturn: s.cfg.MayReturn}
 	s.times.Lock()
 	defer s.times.Unlock()
 	now := time.Now()
@@ -160,6 +162,7 @@ func (s *schedulerLoop) snapshot(v *clusterstate.View) scheduler.Snapshot {
 	for member, since := range s.times.absences.among(members) {
 		snap.Down[member] = now.Sub(since)
 	}
+	s.times.hangs.addTo(&snap, now)
 	return snap
 }
 

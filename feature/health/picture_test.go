@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -15,7 +16,8 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-func (fakePlacement) Barrier(context.Context) error { return nil }
+func (fakePlacement) Barrier(context.Context) error     { return nil }
+func (fakePlacement) ObserveDisk(uint64, time.Duration) {}
 
 // lookAtThree returns the picture of three members with one shard, given their reports on their
 // links and the members whose disks hang.

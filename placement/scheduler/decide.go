@@ -84,9 +84,13 @@ func (s *Scheduler) NeedsBoundaries() bool { return s.balancer.NeedsBoundaries()
 // Snapshot is the cluster as one member sees it at one time.
 type Snapshot struct {
 	View *clusterstate.View
-	// Down holds how long each disconnected member has been disconnected. It includes the members
-	// that are being removed.
+	// Down holds how long each member has been disconnected, or its disk has hung. It includes the
+	// members that are being removed. Hung holds those of them that are still connected.
 	Down map[uint64]time.Duration
+	Hung map[uint64]bool
+	// Stalled, which may be nil, returns the members that cannot sync a test write promptly. It
+	// also finds a disk that has only just begun to hang, but can take a second.
+	Stalled func() map[uint64]bool
 	// MayReturn, which may be nil, reports whether a removed member that is down may come back with
 	// its data.
 	MayReturn func(member uint64) bool

@@ -141,8 +141,11 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 		if !repairs {
 			waiting = "the setting repair is off"
 		}
-		all = append(all, &kvdpb.ScheduledOperation{What: "replace the replicas on " + r.snap.View.Name(m.Id),
-			Reason: fmt.Sprintf("the member has been down for %v", down.Round(time.Second)), Waiting: waiting})
+		reason := fmt.Sprintf("the member has been down for %v", down.Round(time.Second))
+		if r.snap.Hung[m.Id] {
+			reason = fmt.Sprintf("the member's disk has hung for %v", down.Round(time.Second))
+		}
+		all = append(all, &kvdpb.ScheduledOperation{What: "replace the replicas on " + r.snap.View.Name(m.Id), Reason: reason, Waiting: waiting})
 	}
 	return all
 }

@@ -148,7 +148,7 @@ func (s *ShardPlan) repairShard(p *repairCandidate) {
 			s.remove(p.Descriptor, p.departing, "the member is being removed")
 		}
 	case p.staying > s.target && s.target > 0:
-		s.remove(p.Descriptor, s.surplus(p.Descriptor), s.countReason(p))
+		s.remove(p.Descriptor, s.leastUseful(p.Descriptor), s.countReason(p))
 	case p.gone != nil && to != nil:
 		s.add(p.Descriptor, to, p.gone, fmt.Sprintf("the old member has been down for at least %v", clusterstate.RepairAfter(s.view.Settings)))
 	case p.staying == s.target || !s.hasReceiver(p.Descriptor):
@@ -226,6 +226,21 @@ func (s *ShardPlan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *m
 // hasReceiver reports whether a member could take a replica of the shard, ignoring maxIncoming.
 func (s *ShardPlan) hasReceiver(d *kvdpb.Descriptor) bool {
 	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil })
+}
+
+// leastUseful is surplus for a replica that gets no successor. A removal cannot be canceled, and
+// cannot finish if the other replicas have no quorum. So leastUseful tests the disks first.
+func (s *ShardPlan) leastUseful(d *kvdpb.Descriptor) *kvdpb.Replica {
+	chosen := s.surplus(d)
+	if s.stalled == nil || !s.stateOf(chosen.Member).alive {
+		return chosen
+	}
+	for _, r := range votingReplicas(d) {
+		if s.stalled()[r.Member] {
+			return r
+		}
+	}
+	return chosen
 }
 
 // surplus returns the best replica of the shard to remove. It prefers a replica on a member that is

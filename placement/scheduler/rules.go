@@ -76,6 +76,11 @@ func (r *round) applyLoadRules() {
 	}
 	o, then, now := r.snap.Load.Observation, r.snap.Load.View.Map, r.snap.View.Map
 	o.Now, o.Moves = r.now, r
+	for i := range o.Members {
+		if m := &o.Members[i]; r.snap.Hung[m.ID] {
+			m.Alive, m.Connected = false, false
+		}
+	}
 	for i := range o.Shards {
 		s := &o.Shards[i]
 		s.Busy = s.Busy || r.occupied[s.ID] || then != now && then.ByID(s.ID) != now.ByID(s.ID)

@@ -28,9 +28,9 @@ type memberState struct {
 	id uint64
 	// zone is empty for a member that has none, or was removed.
 	zone string
-	// belongs is false if the member has been removed from the cluster. alive is true if the member
-	// is connected. gone is true if it has been disconnected for so long that its replicas are
-	// rebuilt elsewhere.
+	// belongs is false if the member has been removed from the cluster. alive is false if the
+	// member is in Snapshot.Down. gone is true if it has been down for so long that its replicas
+	// are rebuilt elsewhere.
 	belongs, alive, gone bool
 	learner              bool
 	// replicas is the number of replicas that the member will hold once the changes in progress
@@ -66,6 +66,8 @@ type ShardPlan struct {
 	// mayReturn is Snapshot.MayReturn. The replicas of a member that may return are treated like
 	// those of a member that is gone.
 	mayReturn func(member uint64) bool
+	// stalled is Snapshot.Stalled.
+	stalled func() map[uint64]bool
 	// receivers are the members that may receive replicas, in ascending order of replica count.
 	receivers []*memberState
 	// learners are the learners that have started. They are not among the receivers.
@@ -89,7 +91,7 @@ type ShardPlan struct {
 func (s *Snapshot) ShardPlan() *ShardPlan {
 	v := s.View
 	p := &ShardPlan{
-		view: v, mayReturn: s.MayReturn, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
+		view: v, mayReturn: s.MayReturn, stalled: s.Stalled, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
 		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)), reasons: map[*kvdpb.PlacementCommand]string{},
 	}
 	for _, m := range v.Departing {

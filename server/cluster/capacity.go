@@ -68,9 +68,14 @@ func (r *capacity) refusal(ctx context.Context, member uint64) string {
 	return resp.NoRoom
 }
 
-// CheckQuota fails if a replica of a shard would make a member exceed its quota, which stops all
-// writes.
-func (c *Cluster) CheckQuota(ctx context.Context, shard, member uint64) error {
+// CheckReceiver fails if a member's disk hangs, or if a replica of a shard would make the member
+// exceed its quota, which stops all writes.
+func (c *Cluster) CheckReceiver(ctx context.Context, shard, member uint64) error {
+	if c.Placement.HungDisks(ctx)[member] {
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: member %s cannot receive a replica, because its disk hangs: choose another member, or restore its disk",
+			safety.Name(c.Placement.View(), member))
+	}
 	v, space := c.Placement.View(), c.hooks.space(ctx)
 	if v.Map.ByID(shard).ReplicaOn(member) == nil && space.Disks[member].With(space.Shards[shard]).OverQuota() {
 		return status.Errorf(codes.FailedPrecondition,

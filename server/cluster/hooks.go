@@ -16,6 +16,7 @@ type hooks struct {
 	removal       func(ctx context.Context, member uint64) (*placement.Refusal, error)
 	inSync        func(ctx context.Context, learner uint64) error
 	space         func(ctx context.Context) *replication.Space
+	disks         func(ctx context.Context, testWrite bool) map[uint64]bool
 	beforeForget  []func(ctx context.Context, revision int64) error
 	leasesChanged []func()
 }
@@ -35,6 +36,12 @@ func (c *Cluster) CheckPromotionWith(f func(ctx context.Context, learner uint64)
 // MeasureSpaceWith registers the implementation of placement.Config.Space. It must be called before
 // Start.
 func (c *Cluster) MeasureSpaceWith(f func(ctx context.Context) *replication.Space) { c.hooks.space = f }
+
+// CheckDisksWith registers the implementation of placement.Config.CheckDisks. It must be called
+// before Start.
+func (c *Cluster) CheckDisksWith(f func(ctx context.Context, testWrite bool) map[uint64]bool) {
+	c.hooks.disks = f
+}
 
 // BeforeForget registers f to run before a physical compaction discards the history below a
 // revision. If f fails, the history is kept. Call BeforeForget before Start.

@@ -96,6 +96,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	if c.Tenant == nil {
 		cfg.RecordLateMembers = c.Host.Dir.RecordLateMembers
 		cfg.Space = func(ctx context.Context) *replication.Space { return c.hooks.space(ctx) }
+		cfg.CheckDisks = func(ctx context.Context, testWrite bool) map[uint64]bool { return c.hooks.disks(ctx, testWrite) }
 		// A tenant needs no extra voters, because it replaces its members on hosts that stay down.
 		cfg.Voters = func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) }
 	} else {

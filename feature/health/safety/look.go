@@ -38,6 +38,7 @@ const (
 type Placement interface {
 	View() *clusterstate.View
 	Barrier(ctx context.Context) error
+	ObserveDisk(member uint64, blocked time.Duration)
 }
 
 // Replicas provides this member's replicas. *manager.Manager implements it.
@@ -214,6 +215,11 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo, d Depth) 
 		})
 	}
 	wg.Wait()
+	if s.cfg.Tenants != nil { // nothing would renew the reports in a tenant
+		for id, a := range p.reports {
+			s.cfg.Placement.ObserveDisk(id, a.hung)
+		}
+	}
 	p.Groups = append(p.Groups, s.placementGroup(p))
 	for _, i := range infos {
 		p.Groups = append(p.Groups, p.shard(i))

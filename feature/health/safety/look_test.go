@@ -22,8 +22,9 @@ import (
 
 type fakePlacement struct{ view *clusterstate.View }
 
-func (p fakePlacement) View() *clusterstate.View      { return p.view }
-func (p fakePlacement) Barrier(context.Context) error { return nil }
+func (p fakePlacement) View() *clusterstate.View        { return p.view }
+func (p fakePlacement) Barrier(context.Context) error   { return nil }
+func (fakePlacement) ObserveDisk(uint64, time.Duration) {}
 
 // noReplicas is a member without replicas.
 type noReplicas struct{}
