@@ -75,7 +75,8 @@ func newIncarnation(level version.Level) uint64 {
 // version.Oldest. That release waits for all members and for the setting raise-level, and accepts
 // no request to raise the level. Meanwhile, its shards would lack this member's replicas.
 func (r *raiser) runTakeover() {
-	for delay := takeoverAfter; r.View().Level() < version.Oldest && timeutil.Sleep(r.ctx, delay); {
+	backoff := timeutil.NewBackoff(takeoverAfter, maxTakeoverDelay)
+	for delay := backoff.Next(); r.View().Level() < version.Oldest && timeutil.Sleep(r.ctx, delay); {
 		if !r.mustTakeOver() {
 			continue
 		}
@@ -85,7 +86,7 @@ func (r *raiser) runTakeover() {
 			err = r.cfg.Raft.Campaign()
 		}
 		r.log.Info("placement: taking over from a leader of the previous release, to raise the cluster's level", zap.Error(err))
-		delay = min(2*delay, maxTakeoverDelay)
+		delay = backoff.Next()
 	}
 }
 
