@@ -38,7 +38,7 @@ func (r *raiser) raiseToOldest(ctx context.Context, v *clusterstate.View) error 
 		return fmt.Errorf("mark the data directory with level %d: %w", version.Oldest, err)
 	}
 	members := r.queryLevels(ctx, v, &kvdpb.LevelRequest{Stamp: uint32(version.Oldest)})
-	if v.Level() < version.Level7 && r.cfg.RecordLateMembers != nil {
+	if v.Level() < version.Level7 {
 		if err := r.announceLateMembers(ctx, v, members); err != nil {
 			return err
 		}

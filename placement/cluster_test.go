@@ -134,6 +134,9 @@ func newTestNode(cfg Config) (*Node, error) {
 		cfg.RecordLevel = func(version.Level) error { return nil }
 		cfg.RecordedLevel = func() version.Level { return version.Newest }
 	}
+	if cfg.RecordLateMembers == nil {
+		cfg.RecordLateMembers = func([]uint64) error { return nil }
+	}
 	cfg.Accepts = func(context.Context, uint64) bool { return true }
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	return NewNode(cfg)

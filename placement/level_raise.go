@@ -187,7 +187,7 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 			return nil, status.Errorf(codes.Internal, "kvd: mark the data directory: %v", err)
 		}
 	}
-	if late := req.GetLate(); late != nil && r.cfg.RecordLateMembers != nil {
+	if late := req.GetLate(); late != nil {
 		if err := r.cfg.RecordLateMembers(late.Ids); err != nil {
 			return nil, status.Errorf(codes.Internal, "kvd: record the members that miss the rise: %v", err)
 		}

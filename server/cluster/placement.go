@@ -100,6 +100,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		// A tenant needs no extra voters, because it replaces its members on hosts that stay down.
 		cfg.Voters = func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) }
 	} else {
+		cfg.RecordLateMembers = func([]uint64) error { return nil }
 		cfg.RenewalSlots = c.Host.RenewalSlots
 		// A tenant removes its member on a host that has been down for long, but that host may
 		// return.
