@@ -7,14 +7,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/feature"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ServiceSources holds the functions that produce the status reports. If a function is nil, its
-// gRPC method returns Unimplemented.
+// ServiceSources holds the functions that produce the status reports. All are required.
 type ServiceSources struct {
 	Status     func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
 	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
@@ -26,21 +24,17 @@ type ServiceSources struct {
 // NewService returns the feature that serves the Status, SafeToStop and Versions methods, and the
 // readiness check caught_up.
 func NewService(s ServiceSources) feature.Feature {
-	versions := s.versions
-	if s.Versions == nil {
-		versions = nil
-	}
 	return feature.Feature{
 		Methods: []feature.Method{
 			feature.Unary(kvdpb.ShardAdmin_Status_FullMethodName,
 				feature.Policy{Cost: feature.Essential, Availability: feature.OnLearners, Waits: true},
-				admission.Optional(s.Status, "status reports")),
+				s.Status),
 			feature.Unary(kvdpb.ShardAdmin_SafeToStop_FullMethodName,
 				feature.Policy{Cost: feature.Essential, Availability: feature.OnLearners},
-				admission.Optional(s.SafeToStop, "safe-to-stop checks")),
+				s.SafeToStop),
 			feature.Unary(kvdpb.ShardAdmin_Versions_FullMethodName,
 				feature.Policy{Cost: feature.Essential, Availability: feature.WithoutQuorum},
-				admission.Optional(versions, "member versions")),
+				s.versions),
 		},
 		Readiness: map[string]feature.Check{"caught_up": s.caughtUp},
 	}
@@ -61,9 +55,6 @@ func (s ServiceSources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) 
 // caughtUp is a readiness check that fails until this member's replicas have caught up. It keeps a
 // rolling restart from moving on to the next member too early.
 func (s ServiceSources) caughtUp(context.Context) error {
-	if s.Ready == nil {
-		return nil
-	}
 	if err := s.Ready(); err != nil {
 		return fmt.Errorf("%w. If this persists, run kvctl status", err)
 	}
