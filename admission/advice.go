@@ -31,17 +31,6 @@ func MembershipError(ctx context.Context, err error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Optional returns handle unless it is nil. For a nil handle, it returns a handler that fails with
-// Unimplemented and names the unavailable feature (what).
-func Optional[Req, Resp any](handle func(context.Context, Req) (*Resp, error), what string) func(context.Context, Req) (*Resp, error) {
-	if handle != nil {
-		return handle
-	}
-	return func(context.Context, Req) (*Resp, error) {
-		return nil, status.Error(codes.Unimplemented, "kvd: "+what+" are not available on this member")
-	}
-}
-
 // Bound validates a numeric field of a request. It replaces zero with the default (preset), and
 // returns an error if the value exceeds maximum.
 func Bound(amount *uint32, unit string, preset, maximum uint32) error {

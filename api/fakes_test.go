@@ -39,6 +39,7 @@ import (
 	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -423,7 +424,12 @@ func withShardAdmin(c *Config, status health.ServiceSources, operations admin.Sh
 }
 
 // isReady is the status of a member whose replicas have caught up.
-var isReady = health.ServiceSources{Ready: func() error { return nil }}
+var isReady = health.ServiceSources{
+	Status:     kvdpb.UnimplementedShardAdminServer{}.Status,
+	SafeToStop: kvdpb.UnimplementedShardAdminServer{}.SafeToStop,
+	Versions:   func(context.Context) placement.Levels { return placement.Levels{} },
+	Ready:      func() error { return nil },
+}
 
 func (c *Config) add(f ...feature.Feature) { c.Features = append(c.Features, f...) }
 

@@ -16,7 +16,6 @@ import (
 
 	"github.com/kvd-io/kvd/feature"
 	"github.com/kvd-io/kvd/feature/diagnostics"
-	"github.com/kvd-io/kvd/feature/health"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -90,7 +89,9 @@ func TestReadyzFailsOnLearners(t *testing.T) {
 func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 	lacks, stuck := errors.New("the replica of shard 7 has not caught up"), error(nil)
 	f := newFixture(t, func(c *Config) {
-		withShardAdmin(c, health.ServiceSources{Ready: func() error { return lacks }}, &fakeOperations{})
+		sources := isReady
+		sources.Ready = func() error { return lacks }
+		withShardAdmin(c, sources, &fakeOperations{})
 		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": func(context.Context) error { return stuck }}})
 	})
 	defer http.DefaultClient.CloseIdleConnections()

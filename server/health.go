@@ -68,6 +68,7 @@ func openHealth(c *cluster.Cluster, s healthSources) *clusterHealth {
 	c.CheckRemovalWith(h.Safety.Removal)
 	c.CheckPromotionWith(h.Safety.InSync)
 	c.MeasureSpaceWith(h.measureSpace)
+	c.CheckDisksWith(h.Safety.CheckDisks)
 	return h
 }
 

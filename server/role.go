@@ -48,7 +48,7 @@ type hostOperations struct {
 }
 
 func (o hostOperations) Move(ctx context.Context, shard, from, to uint64, wait bool) (uint64, error) {
-	if err := o.c.CheckQuota(ctx, shard, to); err != nil {
+	if err := o.c.CheckReceiver(ctx, shard, to); err != nil {
 		return 0, err
 	}
 	return o.ShardOperations.Move(ctx, shard, from, to, wait)

@@ -79,6 +79,7 @@ func (a *Admin) create(
 		return nil, status.FromContextError(err).Err()
 	}
 	defer done()
+	a.cfg.HostCluster.HungDisks(ctx) // so that the plan counts these hosts as down
 	// Choose a random cluster ID, leaving room above it: the tenant's member IDs are the cluster ID
 	// plus 1, 2, and so on.
 	id := 1 + rand.Uint64N(math.MaxInt64-math.MaxUint32)

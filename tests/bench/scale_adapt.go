@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 type adaptation struct {
 	Seconds int   `json:"seconds"`
 	Failed  int64 `json:"failed"`
+	// Errors counts the failed requests by their error.
+	Errors map[string]int64 `json:"errors,omitempty"`
 }
 
 // adapt runs the workload until the shard layout is stable or the time is up.
@@ -52,8 +55,11 @@ func (c *scaleCluster) adapt(ctx context.Context) (a adaptation, err error) {
 	if err != nil {
 		return a, err
 	}
-	a.Failed = l.mu.errors
+	a.Failed, a.Errors = l.mu.errors, l.mu.failures
 	fmt.Printf("  %s adapted for %d s, in which %d requests failed\n", c.name, a.Seconds, a.Failed)
+	for _, text := range slices.Sorted(maps.Keys(a.Errors)) {
+		fmt.Printf("    %d times: %s\n", a.Errors[text], text)
+	}
 	return a, nil
 }
 

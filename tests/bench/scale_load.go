@@ -40,7 +40,9 @@ type scaleLoad struct {
 	mu struct {
 		sync.Mutex
 		result
-		updates []timedRevision // acknowledged, with the time of the request
+		// failures counts the failed requests by their error.
+		failures map[string]int64
+		updates  []timedRevision // acknowledged, with the time of the request
 	}
 }
 
@@ -63,6 +65,7 @@ func (c *scaleCluster) underLoad(parent context.Context, during func(*scaleLoad)
 		clients, size = diskClients, diskValueBytes
 	}
 	l := &scaleLoad{workload: c.workload, kv: client, clients: clients * c.members(), values: objects(size)}
+	l.mu.failures = map[string]int64{}
 	var watches []*prefixWatch
 	if c.workload == "update" {
 		revision, err := l.readRevisions(ctx)
@@ -126,6 +129,7 @@ func (l *scaleLoad) runClient(ctx context.Context, id int, seed uint64) {
 		l.mu.Lock()
 		if err != nil {
 			l.mu.errors++
+			l.mu.failures[err.Error()]++
 			l.mu.err = cmp.Or(l.mu.err, err)
 		} else if l.timing.Load() {
 			l.mu.ops++
