@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -46,9 +48,58 @@ func (s *Saver) shardLacksQuorum() bool {
 // unless that would leave a cross-shard transaction incomplete. As a result, some shards in the
 // snapshot may be more up to date than others.
 func (s *Saver) pinSurvivors(ctx context.Context) (*pinned, error) {
+	p, err := s.pinSurvivorsWith(ctx, true)
+	if err != nil || len(p.omit) == 0 {
+		return p, err
+	}
+	// Only the rows show whether a later write has changed a key of a partial transaction, and a
+	// pinned replica can be read only once.
+	trial := &Scan{begun: &Begun{saver: s, pinned: p}}
+	err = trial.Read(ctx, func(uint64, etcdfile.Revision, *etcdfile.KeyValue) error { return nil }, func(etcdfile.Lease) error { return nil })
+	p.close()
+	if err != nil && !errors.Is(err, errOverwritten) {
+		return nil, err
+	}
+	next, err := s.pinSurvivorsWith(ctx, err == nil)
+	if err == nil && len(next.omit) > 0 {
+		next.reverted = p.omitted
+		s.cfg.Logger.Warn("only a part of some cross-shard transactions has survived: the snapshot omits them", zap.Uint64("keys", p.omitted.Count))
+	}
+	return next, err
+}
+
+// omission leaves the partial transactions out of a snapshot without quorum.
+type omission struct {
+	// omit lists their revisions. omitted collects their keys while the rows are read, and reverted
+	// holds the result of an earlier read.
+	omit              []*kvdpb.RevisionSpan
+	omitted, reverted *kvdpb.Revert
+	lastOmitted       []byte
+}
+
+var errOverwritten = errors.New("a later write has changed a key of a partial transaction: save the snapshot again")
+
+// omits reports whether a row is left out. lastTaken is the key of the last row that was not.
+func (o *omission) omits(it *item, lastTaken []byte) (bool, error) {
+	switch {
+	case !crossshard.Contains(o.omit, it.rev.Main):
+		return false, nil
+	case bytes.Equal(it.key, lastTaken): // a key's newest version comes first
+		return true, errOverwritten
+	case !bytes.Equal(it.key, o.lastOmitted):
+		o.lastOmitted = bytes.Clone(it.key)
+		o.omitted.Count++
+		crossshard.AddKeys(o.omitted, maxListedShards*maxListedKey, it.key)
+	}
+	return true, nil
+}
+
+// pinSurvivorsWith pins the replicas. If exact is not set, the snapshot ends before the first
+// partial transaction, instead of leaving out only the partial transactions.
+func (s *Saver) pinSurvivorsWith(ctx context.Context, exact bool) (*pinned, error) {
 	delays := timeutil.NewBackoff(retryMax/4, retryMax)
 	for attempt := 1; ; attempt++ {
-		v := &salvage{Saver: s, pinned: &pinned{alone: true}}
+		v := &salvage{Saver: s, pinned: &pinned{alone: true}, exact: exact}
 		err := v.pin(ctx)
 		if err == nil {
 			return v.pinned, nil
@@ -69,6 +120,7 @@ func (s *Saver) pinSurvivors(ctx context.Context) (*pinned, error) {
 type salvage struct {
 	*Saver
 	*pinned
+	exact bool
 	// current is the sequencer's current revision, or 0 if there is no sequencer. confirmed holds
 	// the responses of the owners that have all writes up to it.
 	current   int64
@@ -228,8 +280,9 @@ func (v *salvage) knownCommits(all survivors) (commits []crossshard.Commit, drop
 // completeTxns adjusts the replicas' readers so that the snapshot contains each cross-shard
 // transaction entirely or not at all, and records the gaps.
 //
-// A transaction that has only partly survived is normally left out. That is impossible if the
-// history before the transaction is compacted, so the snapshot is then marked as defective.
+// A transaction that has only partly survived is normally left out. If that cannot be exact, all
+// later writes are left out too. Both are impossible if the history before the transaction is
+// compacted. The snapshot is marked as defective in these two cases.
 //
 // The snapshot keeps the highest revision number even if writes are left out, so that a restored
 // cluster does not reuse a revision.
@@ -239,19 +292,26 @@ func (v *salvage) completeTxns(all survivors) {
 	for i, part := range v.parts {
 		shards[i] = part.txns
 	}
-	txns := decideTxns(shards, ledger)
+	commits, found := auditTxns(shards, ledger, dropped)
 	if v.current == 0 {
-		for _, c := range txns.commits {
+		for _, c := range commits {
 			v.revision = max(v.revision, c.Record.Revision)
 		}
 	}
-	upto, checked := min(v.revision, txns.completeUpTo(dropped)), txns.checkedUpTo(dropped)
+	upto, checked := v.revision, found.Checked
+	if len(found.Partial) > 0 {
+		upto = min(upto, found.Whole())
+	}
+	whole := upto
 	switch log := v.cfg.Logger; {
 	case upto < v.compact:
 		log.Warn("the snapshot contains only a part of a cross-shard transaction, because the history before it is compacted",
 			zap.Int64("last-complete-revision", upto), zap.Int64("compact-revision", v.compact))
 		v.defect, upto = crossshard.PartialTxn.Label(min(upto, checked)), v.revision
-	case upto < v.revision && upto <= checked:
+		whole = upto
+	case upto < v.revision && v.exact && found.Unchecked == 0:
+		v.omit, v.omitted, upto = found.Revisions(), &kvdpb.Revert{}, v.revision
+	case upto < v.revision:
 		log.Warn("only a part of a cross-shard transaction has survived: the snapshot omits it and all later writes",
 			zap.Int64("last-saved-revision", upto), zap.Int64("revision", v.revision))
 		v.defect = crossshard.OmittedWrites.Label(upto)
@@ -260,9 +320,9 @@ func (v *salvage) completeTxns(all survivors) {
 			zap.Int64("last-complete-revision", checked), zap.Int64("last-saved-revision", upto))
 		v.defect = crossshard.UncheckedTxns.Label(checked)
 	}
-	v.compact = max(v.compact, min(v.view.CompactRevision, upto))
+	v.compact = max(v.compact, min(v.view.CompactRevision, whole))
 	for i, part := range v.parts {
-		part.source.settle(upto, v.compact, txns.pending(part.txns))
+		part.source.settle(upto, v.compact, part.txns.pending(commits))
 		if !part.intact || upto < v.current {
 			v.gaps = append(v.gaps, &kvdpb.SnapshotGap{
 				Shard: part.shard.Shard, Keys: v.requests[i].survivor, Revision: min(max(part.txns.revision, 1), upto),
@@ -277,7 +337,7 @@ func (p *pinned) summarizeGaps() *kvdpb.SnapshotGaps {
 		return nil
 	}
 	short := func(key []byte) []byte { return key[:min(len(key), maxListedKey)] }
-	summary := &kvdpb.SnapshotGaps{Total: uint32(len(p.gaps)), Shards: uint32(len(p.sources))}
+	summary := &kvdpb.SnapshotGaps{Total: uint32(len(p.gaps)), Shards: uint32(len(p.sources)), Reverted: p.reverted}
 	for _, g := range p.gaps[:min(len(p.gaps), maxListedShards)] {
 		summary.Gaps = append(summary.Gaps, &kvdpb.SnapshotGap{
 			Shard: g.Shard, Revision: g.Revision, Keys: &kvdpb.KeySpan{Start: short(g.Keys.Start), End: short(g.Keys.End)},

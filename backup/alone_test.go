@@ -326,14 +326,20 @@ func TestSnapshotWithoutQuorumIncludesCommittedTxnsAfterRestart(t *testing.T) {
 	require.Len(t, s.saved(), 7)
 }
 
-func TestSnapshotWithoutQuorumOmitsIncompleteTxnAndLaterWrites(t *testing.T) {
+func TestSnapshotWithoutQuorumOmitsOnlyTheIncompleteTxn(t *testing.T) {
 	s := newSurvivor(t)
 	s.write(right, command.Txn{Revision: 3, Effects: []mvcc.Effect{creation("w")}})
 	before := s.saved()
 	s.commitAnchor()
 	s.write(right, command.Txn{Revision: 6, Effects: []mvcc.Effect{creation("x")}})
 	s.view.CompactRevision = 6
-	require.Equal(t, before, s.saved())
+	f, err := s.save()
+	require.NoError(t, err)
+	require.Equal(t, [][]byte{userKey("z")}, f.Gaps.Reverted.Keys)
+	rows := listFile(t, f)
+	require.Equal(t, before, rows[:len(before)])
+	require.Len(t, rows, len(before)+1)
+	require.Contains(t, rows[len(before)], "x=v")
 
 	// After --force-new-cluster, even an up-to-date replica can lack its writes of a cross-shard
 	// transaction. The snapshot then keeps all rows.
@@ -367,9 +373,11 @@ func TestSnapshotUsesLocalReplicasIfOneShardLacksQuorum(t *testing.T) {
 
 func TestSnapshotStopsAtSlowestReplicaIfOlderCommitsAreUnknown(t *testing.T) {
 	record := &kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants, Revision: 90}
-	x := decideTxns([]*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}, []crossshard.Commit{{Record: record, First: 90}})
-	require.EqualValues(t, 89, x.completeUpTo(10))
-	require.EqualValues(t, 10, x.completeUpTo(50))
+	shards := []*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}
+	for dropped, whole := range map[int64]int64{10: 89, 50: 10} {
+		_, found := auditTxns(shards, []crossshard.Commit{{Record: record, First: 90}}, dropped)
+		require.Equal(t, whole, found.Whole())
+	}
 }
 
 func TestSaveWithoutQuorumReportsIncompleteDataInVersionString(t *testing.T) {
@@ -386,6 +394,8 @@ func TestSaveWithoutQuorumReportsIncompleteDataInVersionString(t *testing.T) {
 	}
 	expect("", 0)
 	s.commitAnchor()
+	expect("", 0)
+	s.write(right, command.Txn{Revision: 6, Effects: []mvcc.Effect{{Key: userKey("z"), Value: []byte("w"), Create: 5, Version: 2}}})
 	expect(crossshard.OmittedWrites, 4)
 	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 5}}})
 	expect(crossshard.PartialTxn, 4)
@@ -400,6 +410,6 @@ func TestSaveWithoutQuorumReportsIncompleteDataInVersionString(t *testing.T) {
 	require.NoError(t, s.replicas[right].SaveSnapshot(captured, &sent, nil))
 	require.NoError(t, s.replicas[right].RecoverFromSnapshot(&sent, nil))
 	expect(crossshard.UncheckedTxns, 2)
-	s.resolved = 5
+	s.resolved = 6
 	expect("", 0)
 }

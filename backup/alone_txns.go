@@ -5,9 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
-	"sort"
 
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -47,13 +45,19 @@ func loadTxns(pin *shard.Pinned, keys keyspace.Span) (*shardTxns, error) {
 	if !keys.Overlaps(state.Span) {
 		s.revision = state.PendingRevision // later writes to the frozen half went to the child
 	}
-	return s, s.Load(sn)
+	if err := state.Txns.Load(sn); err != nil {
+		return nil, err
+	}
+	s.TxnTable = state.Txns
+	s.Partners = state.ValidPartners()
+	return s, nil
 }
 
 // proto returns what another member needs to decide the transactions, without their writes.
 func (s *shardTxns) proto() *kvdpb.SurvivorState {
 	state := &kvdpb.SurvivorState{
 		Revision: s.revision, Records: slices.Collect(maps.Values(s.Records)), Commits: encodeCommits(s.commits), ForgottenRevision: s.forgotten,
+		Partners: s.Partners,
 	}
 	for _, p := range s.Prepared {
 		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: crossshard.ParticipantSpans(p)}
@@ -106,6 +110,7 @@ func (r *remoteSource) transactions() *shardTxns {
 	state := r.head.Survivor
 	s := &shardTxns{start: r.head.Start, revision: state.Revision, commits: decodeCommits(state.Commits), forgotten: state.ForgottenRevision}
 	s.Prepared, s.Records = map[string]*kvdpb.Prepared{}, map[string]*kvdpb.TxnRecord{}
+	s.Partners = state.Partners
 	for _, p := range state.Prepared {
 		s.Prepared[string(p.Txn)] = p
 	}
@@ -119,95 +124,47 @@ func (r *remoteSource) settle(upto, compact int64, committed []*kvdpb.TxnDecisio
 	r.resumption.Revision, r.resumption.CompactRevision, r.resumption.Committed = upto, compact, committed
 }
 
-// survivingTxns determines which cross-shard transactions are committed, using only the pinned
-// replicas.
-type survivingTxns struct {
-	// shards are in key order and cover the key space.
-	shards []*shardTxns
-	// commits holds the transactions that are known to be committed, by ID.
-	commits map[string]crossshard.Commit
-}
-
-// decideTxns finds the cross-shard transactions that are known to be committed. A transaction is
-// committed if any of the following is true:
+// auditTxns finds the cross-shard transactions that are known to be committed, and the partial ones
+// among them. shards must cover the key space in order. A transaction is committed if any of the
+// following is true:
 //   - A replica has its commit record.
-//   - It is in ledger, the members' lists of applied commits.
+//   - It is in ledger, the members' lists of applied commits, which are complete above dropped.
 //   - It uses a parallel commit, and all participating shards have prepared their writes.
-func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *survivingTxns {
-	x := &survivingTxns{shards: shards, commits: map[string]crossshard.Commit{}}
+func auditTxns(shards []*shardTxns, ledger []crossshard.Commit, dropped int64) (map[string]crossshard.Commit, crossshard.Findings) {
+	all := make(crossshard.Survivors, len(shards))
+	for i, s := range shards {
+		all[i] = crossshard.Remains{Start: s.start, Revision: s.revision, Prepared: map[string]bool{}, Horizon: dropped, Partners: s.Partners}
+		for id := range s.Prepared {
+			all[i].Prepared[id] = true
+		}
+	}
+	commits := map[string]crossshard.Commit{}
 	for _, s := range shards {
 		for id, r := range s.Records {
 			if r.Revision != 0 {
-				x.commits[id] = crossshard.Commit{Record: r}
+				commits[id] = crossshard.Commit{Record: r}
 			}
 		}
 		for id, p := range s.Prepared {
-			unstaged := func(part *kvdpb.KeySpan) bool { return x.shardOf(part.GetStart()).Prepared[id] == nil }
-			if p.Staged != nil && !slices.ContainsFunc(crossshard.ParticipantSpans(p), unstaged) {
-				x.commits[id] = crossshard.CommitOf(p, p.Staged.LastRevision)
+			if c := crossshard.CommitOf(p, p.Staged.GetLastRevision()); p.Staged != nil && all.Staged(c) {
+				commits[id] = c
 			}
 		}
 	}
 	for _, c := range ledger {
-		x.commits[string(c.Record.Txn)] = c
+		commits[string(c.Record.Txn)] = c
 	}
-	return x
+	return commits, all.Audit(commits)
 }
 
-func (x *survivingTxns) shardOf(key []byte) *shardTxns {
-	after := sort.Search(len(x.shards), func(i int) bool { return bytes.Compare(x.shards[i].start, key) > 0 })
-	return x.shards[max(after-1, 0)]
-}
-
-// pending returns the committed cross-shard transactions that shard s has prepared, but has not
-// applied yet.
-func (x *survivingTxns) pending(s *shardTxns) (committed []*kvdpb.TxnDecision) {
+// pending returns those of the commits that the shard has prepared, but has not applied yet.
+func (s *shardTxns) pending(commits map[string]crossshard.Commit) (committed []*kvdpb.TxnDecision) {
 	for id, p := range s.Prepared {
-		if c, ok := x.commits[id]; ok {
+		if c, ok := commits[id]; ok {
 			committed = append(committed, &kvdpb.TxnDecision{Txn: p.Txn, Revision: c.Record.Revision})
 		}
 	}
 	return committed
-}
-
-// completeUpTo returns the last revision before the first committed cross-shard transaction whose
-// writes are missing from a replica. It returns math.MaxInt64 if no writes are missing.
-//
-// The parameter "dropped" is the revision up to which the members' lists of commits
-// (crossshard.Ledger) may lack entries.
-func (x *survivingTxns) completeUpTo(dropped int64) int64 {
-	limit := int64(math.MaxInt64)
-	for id, c := range x.commits {
-		for _, key := range c.Keys() {
-			s := x.shardOf(key)
-			switch applied := max(s.revision, 1); {
-			case applied >= c.Record.Revision || s.Prepared[id] != nil:
-			case applied < dropped:
-				// This replica is so far behind that the member's list of recent commits may omit
-				// transactions that the replica lacks. Trust only the revisions that the replica
-				// has applied.
-				limit = min(limit, applied)
-			default:
-				limit = min(limit, max(applied, c.First-1))
-			}
-		}
-	}
-	return limit
-}
-
-// checkedUpTo returns the last revision up to which incomplete cross-shard transactions can be
-// detected in the replicas. Detection relies on the member's list of recent commits
-// (crossshard.Ledger), which may lack entries up to the revision "dropped". If any replica is below
-// that revision, the result is the lowest revision of such a replica. Otherwise the result is
-// math.MaxInt64.
-func (x *survivingTxns) checkedUpTo(dropped int64) int64 {
-	limit := int64(math.MaxInt64)
-	for _, s := range x.shards {
-		if applied := max(s.revision, 1); applied < dropped {
-			limit = min(limit, applied)
-		}
-	}
-	return limit
 }
 
 // pendingPart holds the writes that one shard has prepared for a cross-shard transaction. The

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -52,6 +53,7 @@ func (s survivorServer) describe(r *shard.Replica, d *kvdpb.Descriptor) *kvdpb.S
 	keys := storedKeys(d, r.Pending())
 	out := &kvdpb.SurvivingReplica{Shard: r.Shard(), Generation: d.Generation, Keys: &kvdpb.KeySpan{Start: keys.Start, End: keys.End}}
 	out.Applied, out.Revision = r.Applied()
+	out.Corrupt = r.Store().Damage() != nil
 	if term, index, err := s.saver.cfg.Replicas.LogEnd(r.Shard(), r.ID(), out.Applied); err == nil {
 		out.LastTerm, out.LastIndex = term, index
 	}
@@ -163,35 +165,30 @@ func (all survivors) byShard(self uint64) map[uint64][]survivingReplica {
 // applied the Raft index enough are equally good, and the first one wins. ok is false if no replica
 // has all of the keys.
 func bestReplica(d *kvdpb.Descriptor, replicas map[uint64][]survivingReplica, enough uint64) (best survivingReplica, ok bool) {
-	covers := func(r survivingReplica) bool { return spanOf(r.Keys).ContainsSpan(shardstate.SpanOf(d)) }
-	for _, r := range replicas[d.Shard] {
-		if covers(r) && r.Applied >= enough {
-			return r, true
-		}
-		if covers(r) && (!ok || compareLogs(r, best) > 0) {
-			best, ok = r, true
-		}
+	covering := func(id uint64) []survivingReplica {
+		return slices.DeleteFunc(slices.Clone(replicas[id]), func(r survivingReplica) bool { return !spanOf(r.Keys).ContainsSpan(shardstate.SpanOf(d)) })
 	}
-	if ok {
-		return best, true
+	candidates := covering(d.Shard)
+	if i := slices.IndexFunc(candidates, func(r survivingReplica) bool { return r.Applied >= enough && !r.Corrupt }); i >= 0 {
+		return candidates[i], true
+	}
+	if len(candidates) > 0 {
+		return replication.Best(candidates, survivingReplica.log), true
 	}
 	// The survivors may not have started a shard that was just split off. Its parent then has the
 	// keys. Each split raises the generation, so the highest one is closest to the shard.
 	for _, id := range slices.Sorted(maps.Keys(replicas)) {
-		for _, r := range replicas[id] {
-			if covers(r) && (!ok || cmp.Or(cmp.Compare(r.Generation, best.Generation), compareLogs(r, best)) > 0) {
-				best, ok = r, true
-			}
+		if candidates = covering(id); len(candidates) == 0 {
+			continue
+		}
+		if r := replication.Best(candidates, survivingReplica.log); !ok || r.Generation > best.Generation {
+			best, ok = r, true
 		}
 	}
 	return best, ok
 }
 
-// compareLogs orders two replicas of a shard as a Raft election does: the log that ends in the
-// later term, and then the longer log, has every committed entry of the other.
-func compareLogs(a, b survivingReplica) int {
-	if a.LastTerm == 0 || b.LastTerm == 0 {
-		return cmp.Compare(a.Applied, b.Applied)
-	}
-	return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(a.Applied, b.Applied))
+func (r survivingReplica) log() replication.Log {
+	last := max(r.LastIndex, r.Applied)
+	return replication.Log{Last: last, Commit: r.Applied, Terms: map[uint64]uint64{last: r.LastTerm}, Corrupt: r.Corrupt}
 }

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -155,6 +156,22 @@ func (s *Store) checkNoCopies(g *generation) error {
 		}
 	}
 	return diskError("list", err)
+}
+
+// VerifyCheckpoint checks every block of a copy that Store.Checkpoint has created in dir.
+func (e *Engine) VerifyCheckpoint(ctx context.Context, dir string) error {
+	dir = e.fs.PathJoin(dir, firstGeneration)
+	names, err := e.fs.List(dir)
+	if err != nil {
+		return diskError("list", err)
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		if err := cmp.Or(ctx.Err(), e.verifyFile(e.fs.PathJoin(dir, name))); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // verifyFile checks the checksum of every block in a table or blob file. It marks no store as

@@ -90,7 +90,8 @@ func (m *machine) stageAbsorb(staged *mvcc.Batch) error {
 	if err != nil {
 		return fmt.Errorf("absorb shard %d: %w", a.Begin.GetRight(), err)
 	}
-	return nil
+	m.AbsorbPartners()
+	return m.setLocal(staged, shardstate.PartnersRecord, m.Txns.Partners)
 }
 
 // announceMerge reports an applied merge command to the owner ([tenure]), the event sink and the

@@ -88,7 +88,7 @@ func (r *Replica) CopyFrom(ctx context.Context, right *Replica, attempt uint64, 
 			if s.Frozen.GetAttempt() != attempt {
 				return nil, nil, &RejectedError{Rejection: shardstate.NoSuchMerge}
 			}
-			return &kvdpb.AbsorbSeal{}, nil, nil
+			return &kvdpb.AbsorbSeal{Partners: s.ValidPartners()}, nil, nil
 		}, false)
 	}
 	if err != nil {
@@ -183,7 +183,7 @@ func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.
 		return err
 	}
 	s := &shardstate.State{}
-	if err := s.LoadFrom(sn); err != nil {
+	if err := errors.Join(s.LoadFrom(sn), s.Txns.Load(sn)); err != nil {
 		return err
 	}
 	span := keyspace.Span{Start: c.begin.GetStart(), End: c.begin.GetEnd()}

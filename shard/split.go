@@ -127,6 +127,9 @@ func (r *Replica) Seed(child uint64, dir string) error {
 	if err == nil {
 		err = shardstate.SeedLeases(local, parent, shardstate.SpanOf(s.Pending))
 	}
+	if err == nil {
+		err = s.SeedPartners(parent, s.PendingRevision, local)
+	}
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 
@@ -151,7 +152,8 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 	}
 	r := crossshard.CommitOf(p, p.Staged.LastRevision).Record
 	m.Txns.Records[string(r.Txn)] = r
-	return txns, m.stageCommit(staged, r)
+	crossshard.AddPartners(m.Txns.Partners, p)
+	return txns, cmp.Or(m.stageCommit(staged, r), m.setLocal(staged, shardstate.PartnersRecord, m.Txns.Partners))
 }
 
 // reportCommits adds the cross-shard commits that the store has just applied to the member's ledger

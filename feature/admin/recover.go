@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -35,6 +36,39 @@ func persist(ctx context.Context, call func() (*kvdpb.RecoverResponse, error)) (
 			return nil, fmt.Errorf("%w; the last error was: %s", ctx.Err(), status.Convert(err).Message())
 		}
 	}
+}
+
+// CheckConsent fails if a plan has a cost to which req does not consent. partialFlag is the name of
+// the option that sets req.Partial.
+func CheckConsent(p *kvdpb.RecoveryPlan, req *kvdpb.RecoverRequest, partialFlag string) error {
+	empty := func(r *kvdpb.RecoveredRange) bool { return r.Outcome == kvdpb.RecoveredRange_EMPTY }
+	corrupt := func(r *kvdpb.RecoveredRange) bool {
+		return slices.ContainsFunc(r.Corrupt, (*kvdpb.CorruptReplica).GetUsed)
+	}
+	for _, c := range p.Clusters {
+		var of string
+		if c.Tenant != "" {
+			of = " of tenant " + c.Tenant
+		}
+		keep := fmt.Sprintf("add %s=keep to serve the data as it is, possibly with partial transactions", partialFlag)
+		switch {
+		case !req.AllowEmpty && (c.Removed || slices.ContainsFunc(c.Ranges, empty)):
+			return fmt.Errorf("some data%s has no replica left: add --allow-empty to continue without that data", of)
+		case !req.AllowCorrupt && slices.ContainsFunc(c.Ranges, corrupt):
+			return fmt.Errorf("some data%s has only corrupt replicas left: add --allow-corrupt to continue with them, or restore a backup", of)
+		case req.Partial == kvdpb.PartialChoice_PARTIAL_KEEP:
+		case c.Inexact == "" && c.Reverted == nil && (c.UndoRevision != 0 || c.AuditError != ""):
+			return fmt.Errorf("this member runs an older release, which cannot revert partial transactions: "+
+				"restart all surviving members with this release, or %s", keep)
+		case c.Inexact == "" || c.Choice != kvdpb.PartialChoice_PARTIAL_REFUSE:
+		case c.Rewind == nil:
+			return fmt.Errorf("partial transactions%s cannot be reverted (%s), and no earlier revision can be restored: %s", of, c.Inexact, keep)
+		default:
+			return fmt.Errorf("partial transactions%s cannot be reverted exactly (%s): add %s=rewind to return to revision %d, "+
+				"which reverts all later writes (keys: %d), or %s", of, c.Inexact, partialFlag, c.UndoRevision, c.Rewind.Count, keep)
+		}
+	}
+	return nil
 }
 
 // PlanRecovery returns the plan of a recovery, and how far that recovery has got. It changes

@@ -14,7 +14,7 @@
 // # Commands
 //
 // The first five commands maintain the sequencer, and the raft leader proposes them.
-// ForceNewCluster is never proposed: it is written directly into the log of a stopped member. All
+// ForceNewCluster is never proposed: older releases wrote it into the log of a stopped member. All
 // other commands are requested from the owner (placement.Node.Update), which proposes them in its
 // epoch. Every replica applies them with [State.Apply]. The last column names the code that acts on
 // the change.
@@ -28,7 +28,7 @@
 //	                   can be assigned
 //	Release            ends the ownership at the exact next    placement.Node        the successor
 //	                   revision
-//	ForceNewCluster    leaves one member with all shards       server, at its start  that member
+//	ForceNewCluster    leaves one member with all shards       older releases        that member
 //
 //	Compact            raises the compaction revision          a client, compactor   owners of shards
 //	KeepHistory        raises the history floor, and           the sequencer's       owners of shards

@@ -31,7 +31,7 @@ func (v *View) Hash() (uint64, error) {
 		WindowEnd: v.WindowEnd, CompactRevision: v.CompactRevision, Ownership: v.Ownership.Proto(), Released: v.Released,
 		Auth: withoutErrorTexts(v.Auth.Proto()), Alarms: v.Alarms, Downgrade: v.Downgrade, Settings: v.Settings, SettingsVersion: v.SettingsVersion,
 		Standby: v.standby, Origin: v.origin, HistoryFloor: v.historyFloor, Times: v.times.blocks, Backup: v.backup,
-		Limits: v.limits, Tenants: v.tenants, LastTenant: v.lastTenant, UsedTenantPorts: v.usedPorts,
+		Limits: v.limits, Tenants: v.tenants, LastTenant: v.lastTenant, UsedTenantPorts: v.usedPorts, LastRecovery: v.lastRecovery,
 		ReplicasLimited: v.ReplicasLimited, ReplicasScale: v.replicasScale, MergedEntries: v.MergedEntries, Incarnation: v.Incarnation,
 		BaseTerm: v.BaseTerm,
 	})

@@ -21,7 +21,7 @@ import (
 const forcedWindows = 4
 
 // forceNewCluster removes all members except the surviving member. That member's replicas become
-// the only replicas of their shards.
+// the only replicas of their shards. Only the logs of older releases contain this command.
 func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 	me := s.Members[c.GetMember()]
 	if leaving := s.Elastic.departing[c.GetMember()]; leaving != nil && !leaving.Unlisted && s.Level >= version.Level7 {
@@ -68,10 +68,8 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 		s.activateChild(d)
 	}
 	s.abortCopies()
-	newest := max(c.GetRevision(), s.compactRevision, FirstRevision)
 	if s.standby == nil {
-		unused := max(s.WindowEnd-newest, forcedWindow)
-		s.WindowEnd = max(s.WindowEnd, newest+1) + forcedWindows*unused
+		s.WindowEnd = s.windowAfterLoss(c.GetRevision())
 	} else {
 		next := proto.CloneOf(s.standby)
 		next.Incomplete = true
@@ -84,6 +82,13 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	s.released = nil
 	s.Changed()
 	return s.memberList()
+}
+
+// windowAfterLoss returns a revision above all that a lost sequencer has assigned, if at most its
+// last reservation is lost. highest is the highest revision in any surviving shard.
+func (s *State) windowAfterLoss(highest int64) int64 {
+	newest := max(highest, s.compactRevision, FirstRevision)
+	return max(s.WindowEnd, newest+1) + forcedWindows*max(s.WindowEnd-newest, forcedWindow)
 }
 
 // emptyOn returns a descriptor whose Raft group restarts without data, with one new replica.

@@ -19,6 +19,10 @@ import (
 // Below compatibility level 3 the two are equal. They are also equal on a standby, while a NOSPACE
 // alarm is active, and if the setting history-seconds is 0. From level 5 on, that setting does not
 // discard changes that the continuous backup has not stored.
+//
+// A recovery compacts the store although no client has asked for that, possibly after a long
+// outage. From level 11 on, the floor therefore stands still for history-seconds after a recovery,
+// and a NOSPACE alarm raises it only after a further compaction.
 
 // HistoryFloor is the oldest revision that replicas keep, which is at or below CompactRevision.
 func (v *View) HistoryFloor() int64 {
@@ -75,6 +79,9 @@ const (
 func (v *View) NextFloor(now time.Time) int64 {
 	floor := v.HistoryFloor()
 	if floor >= v.CompactRevision {
+		return floor
+	}
+	if r := v.lastRecovery; r != nil && now.Sub(time.UnixMilli(r.UnixMillis)).Abs() < HistoryKept(v.Settings) {
 		return floor
 	}
 	next := v.floorAfter(HistoryKept(v.Settings), now)
@@ -149,7 +156,7 @@ func (s *State) dropUnretainedHistory() {
 	c := s.Elastic.Settings
 	none := c != nil && c.HistorySeconds != nil && *c.HistorySeconds == 0
 	full := slices.ContainsFunc(s.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NO_SPACE })
-	if !none && !full && s.standby == nil {
+	if !none && (!full || s.compactRevision == s.lastRecovery.GetRevision()) && s.standby == nil {
 		return
 	}
 	floor := s.compactRevision

@@ -70,7 +70,7 @@ func Understood(c *kvdpb.PlacementCommand) error {
 //
 //   - RaiseLevel, when a new, restored or upgraded cluster reaches level 7;
 //   - Init, for a tenant that starts at that level (a cluster converted from etcd brings its ID);
-//   - ForceNewCluster, which is the only command that replaces an ID.
+//   - ForceNewCluster in the logs of older releases, which replaces an ID, as a [Recovery] can.
 //
 // Snapshot files do not contain the ID. A copy of a data directory keeps it until the copy is
 // started with --force-new-cluster.

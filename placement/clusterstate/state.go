@@ -50,6 +50,8 @@ type State struct {
 	// timestamps (see history.go). Both are zero below compatibility level 3.
 	historyFloor int64
 	times        Times
+	// lastRecovery holds the history for a while (see history.go). It may be nil.
+	lastRecovery *kvdpb.PlacementState_LastRecovery
 	// backup is the progress of the continuous backup, or nil if none is recorded (see backup.go).
 	// It is replaced, never modified in place.
 	backup *kvdpb.NoteBackup
@@ -367,6 +369,7 @@ func (s *State) meta() *kvdpb.PlacementState {
 		LastTenant:      s.lastTenant,
 		UsedTenantPorts: s.usedPorts,
 	}
+	p.LastRecovery = s.lastRecovery
 	s.elasticMeta(p)
 	return p
 }
@@ -416,6 +419,7 @@ func (s *State) setMeta(p *kvdpb.PlacementState) {
 	s.downgrade = p.GetDowngrade()
 	s.standby, s.origin = p.GetStandby(), p.GetOrigin()
 	s.historyFloor, s.times, s.backup = p.GetHistoryFloor(), Times{p.GetTimes()}, p.GetBackup()
+	s.lastRecovery = p.GetLastRecovery()
 	s.limits, s.tenants, s.lastTenant = p.GetLimits(), p.GetTenants(), p.GetLastTenant()
 	s.usedPorts = p.GetUsedTenantPorts()
 	s.setElasticMeta(p)

@@ -62,6 +62,7 @@ type View struct {
 	// historyFloor is the oldest revision that replicas keep, and times holds the revision
 	// timestamps. See history.go.
 	historyFloor int64
+	lastRecovery *kvdpb.PlacementState_LastRecovery
 	times        Times
 	backup       *kvdpb.NoteBackup
 	limits       []*kvdpb.Limit
@@ -178,6 +179,7 @@ func (s *State) View(old *View, index uint64) *View {
 		standby:         s.standby,
 		origin:          s.origin,
 		historyFloor:    s.historyFloor,
+		lastRecovery:    s.lastRecovery,
 		times:           s.times,
 		backup:          s.backup,
 		limits:          s.limits,

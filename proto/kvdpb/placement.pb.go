@@ -1971,7 +1971,9 @@ type PlacementState struct {
 	ReplicasScale bool `protobuf:"varint,90,opt,name=replicas_scale,json=replicasScale,proto3" json:"replicas_scale,omitempty"`
 	// base_term is the last Raft term of the etcd cluster that this cluster was converted from. It is
 	// added to the term that clients see. Since level 10.
-	BaseTerm      uint64 `protobuf:"varint,104,opt,name=base_term,json=baseTerm,proto3" json:"base_term,omitempty"`
+	BaseTerm uint64 `protobuf:"varint,104,opt,name=base_term,json=baseTerm,proto3" json:"base_term,omitempty"`
+	// last_recovery is set by a recovery that has skipped revisions. Since level 11.
+	LastRecovery  *PlacementState_LastRecovery `protobuf:"bytes,147,opt,name=last_recovery,json=lastRecovery,proto3" json:"last_recovery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2244,6 +2246,13 @@ func (x *PlacementState) GetBaseTerm() uint64 {
 	return 0
 }
 
+func (x *PlacementState) GetLastRecovery() *PlacementState_LastRecovery {
+	if x != nil {
+		return x.LastRecovery
+	}
+	return nil
+}
+
 type LastWriteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// term is the Raft term of the calling sequencer.
@@ -2360,6 +2369,59 @@ func (x *LastWriteResponse) GetUnrecorded() []*KeepHistory {
 		return x.Unrecorded
 	}
 	return nil
+}
+
+// LastRecovery holds the revision at which a recovery has continued the cluster, and its time.
+type PlacementState_LastRecovery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	UnixMillis    int64                  `protobuf:"varint,2,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlacementState_LastRecovery) Reset() {
+	*x = PlacementState_LastRecovery{}
+	mi := &file_kvdpb_placement_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlacementState_LastRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlacementState_LastRecovery) ProtoMessage() {}
+
+func (x *PlacementState_LastRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_placement_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlacementState_LastRecovery.ProtoReflect.Descriptor instead.
+func (*PlacementState_LastRecovery) Descriptor() ([]byte, []int) {
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{16, 0}
+}
+
+func (x *PlacementState_LastRecovery) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *PlacementState_LastRecovery) GetUnixMillis() int64 {
+	if x != nil {
+		return x.UnixMillis
+	}
+	return 0
 }
 
 var File_kvdpb_placement_proto protoreflect.FileDescriptor
@@ -2522,8 +2584,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\xa4\n" +
-	"\n" +
+	"\x04BUSY\x10,\"\xbb\v\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x18\n" +
@@ -2563,7 +2624,12 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0emerged_entries\x18R \x01(\x04R\rmergedEntries\x12 \n" +
 	"\vincarnation\x18S \x01(\x06R\vincarnation\x12%\n" +
 	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\x12\x1b\n" +
-	"\tbase_term\x18h \x01(\x04R\bbaseTerm\"&\n" +
+	"\tbase_term\x18h \x01(\x04R\bbaseTerm\x12H\n" +
+	"\rlast_recovery\x18\x93\x01 \x01(\v2\".kvdpb.PlacementState.LastRecoveryR\flastRecovery\x1aK\n" +
+	"\fLastRecovery\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1f\n" +
+	"\vunix_millis\x18\x02 \x01(\x03R\n" +
+	"unixMillis\"&\n" +
 	"\x10LastWriteRequest\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"\xba\x01\n" +
 	"\x11LastWriteResponse\x12\x1f\n" +
@@ -2594,79 +2660,80 @@ func file_kvdpb_placement_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_placement_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_kvdpb_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_kvdpb_placement_proto_goTypes = []any{
-	(PlacementResult_Rejection)(0), // 0: kvdpb.PlacementResult.Rejection
-	(*PlacementCommand)(nil),       // 1: kvdpb.PlacementCommand
-	(*KeepHistory)(nil),            // 2: kvdpb.KeepHistory
-	(*NoteBackup)(nil),             // 3: kvdpb.NoteBackup
-	(*RevisionTimes)(nil),          // 4: kvdpb.RevisionTimes
-	(*PlacementInit)(nil),          // 5: kvdpb.PlacementInit
-	(*PlacementServing)(nil),       // 6: kvdpb.PlacementServing
-	(*ExtendWindow)(nil),           // 7: kvdpb.ExtendWindow
-	(*PlacementRelease)(nil),       // 8: kvdpb.PlacementRelease
-	(*SequencerAnswer)(nil),        // 9: kvdpb.SequencerAnswer
-	(*CompactHistory)(nil),         // 10: kvdpb.CompactHistory
-	(*UpdateMember)(nil),           // 11: kvdpb.UpdateMember
-	(*BeginSplit)(nil),             // 12: kvdpb.BeginSplit
-	(*ConfirmSeed)(nil),            // 13: kvdpb.ConfirmSeed
-	(*AbortSplit)(nil),             // 14: kvdpb.AbortSplit
-	(*MarkSplit)(nil),              // 15: kvdpb.MarkSplit
-	(*PlacementResult)(nil),        // 16: kvdpb.PlacementResult
-	(*PlacementState)(nil),         // 17: kvdpb.PlacementState
-	(*LastWriteRequest)(nil),       // 18: kvdpb.LastWriteRequest
-	(*LastWriteResponse)(nil),      // 19: kvdpb.LastWriteResponse
-	(*Claim)(nil),                  // 20: kvdpb.Claim
-	(*AuthCommand)(nil),            // 21: kvdpb.AuthCommand
-	(*RaiseAlarm)(nil),             // 22: kvdpb.RaiseAlarm
-	(*ClearAlarm)(nil),             // 23: kvdpb.ClearAlarm
-	(*Downgrade)(nil),              // 24: kvdpb.Downgrade
-	(*AddMember)(nil),              // 25: kvdpb.AddMember
-	(*PromoteMember)(nil),          // 26: kvdpb.PromoteMember
-	(*RemoveMember)(nil),           // 27: kvdpb.RemoveMember
-	(*SetPeerURLs)(nil),            // 28: kvdpb.SetPeerURLs
-	(*ForgetMember)(nil),           // 29: kvdpb.ForgetMember
-	(*AddReplica)(nil),             // 30: kvdpb.AddReplica
-	(*PromoteReplica)(nil),         // 31: kvdpb.PromoteReplica
-	(*RemoveReplica)(nil),          // 32: kvdpb.RemoveReplica
-	(*DropReplica)(nil),            // 33: kvdpb.DropReplica
-	(*PreferOwner)(nil),            // 34: kvdpb.PreferOwner
-	(*SetClusterSettings)(nil),     // 35: kvdpb.SetClusterSettings
-	(*RebuildReplica)(nil),         // 36: kvdpb.RebuildReplica
-	(*ForceNewCluster)(nil),        // 37: kvdpb.ForceNewCluster
-	(*BeginMerge)(nil),             // 38: kvdpb.BeginMerge
-	(*AbortMerge)(nil),             // 39: kvdpb.AbortMerge
-	(*MergeAborted)(nil),           // 40: kvdpb.MergeAborted
-	(*MergeSurrendered)(nil),       // 41: kvdpb.MergeSurrendered
-	(*MergeDone)(nil),              // 42: kvdpb.MergeDone
-	(*RaiseLevel)(nil),             // 43: kvdpb.RaiseLevel
-	(*StandbyCommand)(nil),         // 44: kvdpb.StandbyCommand
-	(*ChangeLimit)(nil),            // 45: kvdpb.ChangeLimit
-	(*ChangeTenants)(nil),          // 46: kvdpb.ChangeTenants
-	(*FinishPromotion)(nil),        // 47: kvdpb.FinishPromotion
-	(*UnlistMember)(nil),           // 48: kvdpb.UnlistMember
-	(*LimitReplicas)(nil),          // 49: kvdpb.LimitReplicas
-	(*CancelRemoval)(nil),          // 50: kvdpb.CancelRemoval
-	(*AwaitSpace)(nil),             // 51: kvdpb.AwaitSpace
-	(*Member)(nil),                 // 52: kvdpb.Member
-	(*Descriptor)(nil),             // 53: kvdpb.Descriptor
-	(*AuthState)(nil),              // 54: kvdpb.AuthState
-	(*Standby)(nil),                // 55: kvdpb.Standby
-	(*Ownership)(nil),              // 56: kvdpb.Ownership
-	(*Alarm)(nil),                  // 57: kvdpb.Alarm
-	(*ClusterSettings)(nil),        // 58: kvdpb.ClusterSettings
-	(*StandbyOrigin)(nil),          // 59: kvdpb.StandbyOrigin
-	(*Limit)(nil),                  // 60: kvdpb.Limit
-	(*Tenant)(nil),                 // 61: kvdpb.Tenant
-	(*CaughtUpRequest)(nil),        // 62: kvdpb.CaughtUpRequest
-	(*RemoveMemberRequest)(nil),    // 63: kvdpb.RemoveMemberRequest
-	(*LevelRequest)(nil),           // 64: kvdpb.LevelRequest
-	(*CaughtUpResponse)(nil),       // 65: kvdpb.CaughtUpResponse
-	(*LevelReport)(nil),            // 66: kvdpb.LevelReport
+	(PlacementResult_Rejection)(0),      // 0: kvdpb.PlacementResult.Rejection
+	(*PlacementCommand)(nil),            // 1: kvdpb.PlacementCommand
+	(*KeepHistory)(nil),                 // 2: kvdpb.KeepHistory
+	(*NoteBackup)(nil),                  // 3: kvdpb.NoteBackup
+	(*RevisionTimes)(nil),               // 4: kvdpb.RevisionTimes
+	(*PlacementInit)(nil),               // 5: kvdpb.PlacementInit
+	(*PlacementServing)(nil),            // 6: kvdpb.PlacementServing
+	(*ExtendWindow)(nil),                // 7: kvdpb.ExtendWindow
+	(*PlacementRelease)(nil),            // 8: kvdpb.PlacementRelease
+	(*SequencerAnswer)(nil),             // 9: kvdpb.SequencerAnswer
+	(*CompactHistory)(nil),              // 10: kvdpb.CompactHistory
+	(*UpdateMember)(nil),                // 11: kvdpb.UpdateMember
+	(*BeginSplit)(nil),                  // 12: kvdpb.BeginSplit
+	(*ConfirmSeed)(nil),                 // 13: kvdpb.ConfirmSeed
+	(*AbortSplit)(nil),                  // 14: kvdpb.AbortSplit
+	(*MarkSplit)(nil),                   // 15: kvdpb.MarkSplit
+	(*PlacementResult)(nil),             // 16: kvdpb.PlacementResult
+	(*PlacementState)(nil),              // 17: kvdpb.PlacementState
+	(*LastWriteRequest)(nil),            // 18: kvdpb.LastWriteRequest
+	(*LastWriteResponse)(nil),           // 19: kvdpb.LastWriteResponse
+	(*PlacementState_LastRecovery)(nil), // 20: kvdpb.PlacementState.LastRecovery
+	(*Claim)(nil),                       // 21: kvdpb.Claim
+	(*AuthCommand)(nil),                 // 22: kvdpb.AuthCommand
+	(*RaiseAlarm)(nil),                  // 23: kvdpb.RaiseAlarm
+	(*ClearAlarm)(nil),                  // 24: kvdpb.ClearAlarm
+	(*Downgrade)(nil),                   // 25: kvdpb.Downgrade
+	(*AddMember)(nil),                   // 26: kvdpb.AddMember
+	(*PromoteMember)(nil),               // 27: kvdpb.PromoteMember
+	(*RemoveMember)(nil),                // 28: kvdpb.RemoveMember
+	(*SetPeerURLs)(nil),                 // 29: kvdpb.SetPeerURLs
+	(*ForgetMember)(nil),                // 30: kvdpb.ForgetMember
+	(*AddReplica)(nil),                  // 31: kvdpb.AddReplica
+	(*PromoteReplica)(nil),              // 32: kvdpb.PromoteReplica
+	(*RemoveReplica)(nil),               // 33: kvdpb.RemoveReplica
+	(*DropReplica)(nil),                 // 34: kvdpb.DropReplica
+	(*PreferOwner)(nil),                 // 35: kvdpb.PreferOwner
+	(*SetClusterSettings)(nil),          // 36: kvdpb.SetClusterSettings
+	(*RebuildReplica)(nil),              // 37: kvdpb.RebuildReplica
+	(*ForceNewCluster)(nil),             // 38: kvdpb.ForceNewCluster
+	(*BeginMerge)(nil),                  // 39: kvdpb.BeginMerge
+	(*AbortMerge)(nil),                  // 40: kvdpb.AbortMerge
+	(*MergeAborted)(nil),                // 41: kvdpb.MergeAborted
+	(*MergeSurrendered)(nil),            // 42: kvdpb.MergeSurrendered
+	(*MergeDone)(nil),                   // 43: kvdpb.MergeDone
+	(*RaiseLevel)(nil),                  // 44: kvdpb.RaiseLevel
+	(*StandbyCommand)(nil),              // 45: kvdpb.StandbyCommand
+	(*ChangeLimit)(nil),                 // 46: kvdpb.ChangeLimit
+	(*ChangeTenants)(nil),               // 47: kvdpb.ChangeTenants
+	(*FinishPromotion)(nil),             // 48: kvdpb.FinishPromotion
+	(*UnlistMember)(nil),                // 49: kvdpb.UnlistMember
+	(*LimitReplicas)(nil),               // 50: kvdpb.LimitReplicas
+	(*CancelRemoval)(nil),               // 51: kvdpb.CancelRemoval
+	(*AwaitSpace)(nil),                  // 52: kvdpb.AwaitSpace
+	(*Member)(nil),                      // 53: kvdpb.Member
+	(*Descriptor)(nil),                  // 54: kvdpb.Descriptor
+	(*AuthState)(nil),                   // 55: kvdpb.AuthState
+	(*Standby)(nil),                     // 56: kvdpb.Standby
+	(*Ownership)(nil),                   // 57: kvdpb.Ownership
+	(*Alarm)(nil),                       // 58: kvdpb.Alarm
+	(*ClusterSettings)(nil),             // 59: kvdpb.ClusterSettings
+	(*StandbyOrigin)(nil),               // 60: kvdpb.StandbyOrigin
+	(*Limit)(nil),                       // 61: kvdpb.Limit
+	(*Tenant)(nil),                      // 62: kvdpb.Tenant
+	(*CaughtUpRequest)(nil),             // 63: kvdpb.CaughtUpRequest
+	(*RemoveMemberRequest)(nil),         // 64: kvdpb.RemoveMemberRequest
+	(*LevelRequest)(nil),                // 65: kvdpb.LevelRequest
+	(*CaughtUpResponse)(nil),            // 66: kvdpb.CaughtUpResponse
+	(*LevelReport)(nil),                 // 67: kvdpb.LevelReport
 }
 var file_kvdpb_placement_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.PlacementCommand.init:type_name -> kvdpb.PlacementInit
-	20, // 1: kvdpb.PlacementCommand.claim:type_name -> kvdpb.Claim
+	21, // 1: kvdpb.PlacementCommand.claim:type_name -> kvdpb.Claim
 	6,  // 2: kvdpb.PlacementCommand.serving:type_name -> kvdpb.PlacementServing
 	8,  // 3: kvdpb.PlacementCommand.release:type_name -> kvdpb.PlacementRelease
 	7,  // 4: kvdpb.PlacementCommand.extend_window:type_name -> kvdpb.ExtendWindow
@@ -2675,82 +2742,83 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	12, // 7: kvdpb.PlacementCommand.begin_split:type_name -> kvdpb.BeginSplit
 	13, // 8: kvdpb.PlacementCommand.confirm_seed:type_name -> kvdpb.ConfirmSeed
 	14, // 9: kvdpb.PlacementCommand.abort_split:type_name -> kvdpb.AbortSplit
-	21, // 10: kvdpb.PlacementCommand.auth:type_name -> kvdpb.AuthCommand
-	22, // 11: kvdpb.PlacementCommand.raise_alarm:type_name -> kvdpb.RaiseAlarm
-	23, // 12: kvdpb.PlacementCommand.clear_alarm:type_name -> kvdpb.ClearAlarm
-	24, // 13: kvdpb.PlacementCommand.downgrade:type_name -> kvdpb.Downgrade
-	25, // 14: kvdpb.PlacementCommand.add_member:type_name -> kvdpb.AddMember
-	26, // 15: kvdpb.PlacementCommand.promote_member:type_name -> kvdpb.PromoteMember
-	27, // 16: kvdpb.PlacementCommand.remove_member:type_name -> kvdpb.RemoveMember
-	28, // 17: kvdpb.PlacementCommand.set_peer_urls:type_name -> kvdpb.SetPeerURLs
-	29, // 18: kvdpb.PlacementCommand.forget_member:type_name -> kvdpb.ForgetMember
-	30, // 19: kvdpb.PlacementCommand.add_replica:type_name -> kvdpb.AddReplica
-	31, // 20: kvdpb.PlacementCommand.promote_replica:type_name -> kvdpb.PromoteReplica
-	32, // 21: kvdpb.PlacementCommand.remove_replica:type_name -> kvdpb.RemoveReplica
-	33, // 22: kvdpb.PlacementCommand.drop_replica:type_name -> kvdpb.DropReplica
-	34, // 23: kvdpb.PlacementCommand.prefer_owner:type_name -> kvdpb.PreferOwner
-	35, // 24: kvdpb.PlacementCommand.set_cluster_settings:type_name -> kvdpb.SetClusterSettings
-	36, // 25: kvdpb.PlacementCommand.rebuild_replica:type_name -> kvdpb.RebuildReplica
-	37, // 26: kvdpb.PlacementCommand.force_new_cluster:type_name -> kvdpb.ForceNewCluster
-	38, // 27: kvdpb.PlacementCommand.begin_merge:type_name -> kvdpb.BeginMerge
-	39, // 28: kvdpb.PlacementCommand.abort_merge:type_name -> kvdpb.AbortMerge
-	40, // 29: kvdpb.PlacementCommand.merge_aborted:type_name -> kvdpb.MergeAborted
-	41, // 30: kvdpb.PlacementCommand.merge_surrendered:type_name -> kvdpb.MergeSurrendered
-	42, // 31: kvdpb.PlacementCommand.merge_done:type_name -> kvdpb.MergeDone
-	43, // 32: kvdpb.PlacementCommand.raise_level:type_name -> kvdpb.RaiseLevel
-	44, // 33: kvdpb.PlacementCommand.standby:type_name -> kvdpb.StandbyCommand
+	22, // 10: kvdpb.PlacementCommand.auth:type_name -> kvdpb.AuthCommand
+	23, // 11: kvdpb.PlacementCommand.raise_alarm:type_name -> kvdpb.RaiseAlarm
+	24, // 12: kvdpb.PlacementCommand.clear_alarm:type_name -> kvdpb.ClearAlarm
+	25, // 13: kvdpb.PlacementCommand.downgrade:type_name -> kvdpb.Downgrade
+	26, // 14: kvdpb.PlacementCommand.add_member:type_name -> kvdpb.AddMember
+	27, // 15: kvdpb.PlacementCommand.promote_member:type_name -> kvdpb.PromoteMember
+	28, // 16: kvdpb.PlacementCommand.remove_member:type_name -> kvdpb.RemoveMember
+	29, // 17: kvdpb.PlacementCommand.set_peer_urls:type_name -> kvdpb.SetPeerURLs
+	30, // 18: kvdpb.PlacementCommand.forget_member:type_name -> kvdpb.ForgetMember
+	31, // 19: kvdpb.PlacementCommand.add_replica:type_name -> kvdpb.AddReplica
+	32, // 20: kvdpb.PlacementCommand.promote_replica:type_name -> kvdpb.PromoteReplica
+	33, // 21: kvdpb.PlacementCommand.remove_replica:type_name -> kvdpb.RemoveReplica
+	34, // 22: kvdpb.PlacementCommand.drop_replica:type_name -> kvdpb.DropReplica
+	35, // 23: kvdpb.PlacementCommand.prefer_owner:type_name -> kvdpb.PreferOwner
+	36, // 24: kvdpb.PlacementCommand.set_cluster_settings:type_name -> kvdpb.SetClusterSettings
+	37, // 25: kvdpb.PlacementCommand.rebuild_replica:type_name -> kvdpb.RebuildReplica
+	38, // 26: kvdpb.PlacementCommand.force_new_cluster:type_name -> kvdpb.ForceNewCluster
+	39, // 27: kvdpb.PlacementCommand.begin_merge:type_name -> kvdpb.BeginMerge
+	40, // 28: kvdpb.PlacementCommand.abort_merge:type_name -> kvdpb.AbortMerge
+	41, // 29: kvdpb.PlacementCommand.merge_aborted:type_name -> kvdpb.MergeAborted
+	42, // 30: kvdpb.PlacementCommand.merge_surrendered:type_name -> kvdpb.MergeSurrendered
+	43, // 31: kvdpb.PlacementCommand.merge_done:type_name -> kvdpb.MergeDone
+	44, // 32: kvdpb.PlacementCommand.raise_level:type_name -> kvdpb.RaiseLevel
+	45, // 33: kvdpb.PlacementCommand.standby:type_name -> kvdpb.StandbyCommand
 	2,  // 34: kvdpb.PlacementCommand.keep_history:type_name -> kvdpb.KeepHistory
 	3,  // 35: kvdpb.PlacementCommand.note_backup:type_name -> kvdpb.NoteBackup
-	45, // 36: kvdpb.PlacementCommand.change_limit:type_name -> kvdpb.ChangeLimit
-	46, // 37: kvdpb.PlacementCommand.change_tenants:type_name -> kvdpb.ChangeTenants
-	47, // 38: kvdpb.PlacementCommand.finish_promotion:type_name -> kvdpb.FinishPromotion
-	48, // 39: kvdpb.PlacementCommand.unlist_member:type_name -> kvdpb.UnlistMember
-	49, // 40: kvdpb.PlacementCommand.limit_replicas:type_name -> kvdpb.LimitReplicas
-	50, // 41: kvdpb.PlacementCommand.cancel_removal:type_name -> kvdpb.CancelRemoval
-	51, // 42: kvdpb.PlacementCommand.await_space:type_name -> kvdpb.AwaitSpace
+	46, // 36: kvdpb.PlacementCommand.change_limit:type_name -> kvdpb.ChangeLimit
+	47, // 37: kvdpb.PlacementCommand.change_tenants:type_name -> kvdpb.ChangeTenants
+	48, // 38: kvdpb.PlacementCommand.finish_promotion:type_name -> kvdpb.FinishPromotion
+	49, // 39: kvdpb.PlacementCommand.unlist_member:type_name -> kvdpb.UnlistMember
+	50, // 40: kvdpb.PlacementCommand.limit_replicas:type_name -> kvdpb.LimitReplicas
+	51, // 41: kvdpb.PlacementCommand.cancel_removal:type_name -> kvdpb.CancelRemoval
+	52, // 42: kvdpb.PlacementCommand.await_space:type_name -> kvdpb.AwaitSpace
 	15, // 43: kvdpb.PlacementCommand.mark_split:type_name -> kvdpb.MarkSplit
 	3,  // 44: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
-	52, // 45: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
-	53, // 46: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
-	54, // 47: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
+	53, // 45: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
+	54, // 46: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
+	55, // 47: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
 	9,  // 48: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
-	52, // 49: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
+	53, // 49: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
 	0,  // 50: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
-	53, // 51: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
-	52, // 52: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
-	55, // 53: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
+	54, // 51: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
+	53, // 52: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
+	56, // 53: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
 	3,  // 54: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
-	52, // 55: kvdpb.PlacementState.members:type_name -> kvdpb.Member
-	53, // 56: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
-	56, // 57: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
+	53, // 55: kvdpb.PlacementState.members:type_name -> kvdpb.Member
+	54, // 56: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
+	57, // 57: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
 	8,  // 58: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
-	54, // 59: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
-	57, // 60: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
-	24, // 61: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
-	52, // 62: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
-	58, // 63: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
-	55, // 64: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
-	59, // 65: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
+	55, // 59: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
+	58, // 60: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
+	25, // 61: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
+	53, // 62: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
+	59, // 63: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
+	56, // 64: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
+	60, // 65: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
 	4,  // 66: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
 	3,  // 67: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
-	60, // 68: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
-	61, // 69: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
-	2,  // 70: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
-	1,  // 71: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	62, // 72: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	63, // 73: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	64, // 74: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	18, // 75: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
-	16, // 76: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	65, // 77: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	16, // 78: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	66, // 79: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	19, // 80: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
-	76, // [76:81] is the sub-list for method output_type
-	71, // [71:76] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	61, // 68: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
+	62, // 69: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
+	20, // 70: kvdpb.PlacementState.last_recovery:type_name -> kvdpb.PlacementState.LastRecovery
+	2,  // 71: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
+	1,  // 72: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	63, // 73: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	64, // 74: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	65, // 75: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	18, // 76: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
+	16, // 77: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	66, // 78: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	16, // 79: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	67, // 80: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	19, // 81: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
+	77, // [77:82] is the sub-list for method output_type
+	72, // [72:77] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }
@@ -2821,7 +2889,7 @@ func file_kvdpb_placement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_placement_proto_rawDesc), len(file_kvdpb_placement_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

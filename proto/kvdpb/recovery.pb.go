@@ -21,6 +21,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// PartialChoice says what to do if the partial transactions cannot be reverted exactly.
+type PartialChoice int32
+
+const (
+	// PARTIAL_REFUSE changes nothing.
+	PartialChoice_PARTIAL_REFUSE PartialChoice = 0
+	// PARTIAL_REWIND reverts all writes after the last revision at which all transactions are whole.
+	PartialChoice_PARTIAL_REWIND PartialChoice = 1
+	// PARTIAL_KEEP reverts nothing.
+	PartialChoice_PARTIAL_KEEP PartialChoice = 2
+)
+
+// Enum value maps for PartialChoice.
+var (
+	PartialChoice_name = map[int32]string{
+		0: "PARTIAL_REFUSE",
+		1: "PARTIAL_REWIND",
+		2: "PARTIAL_KEEP",
+	}
+	PartialChoice_value = map[string]int32{
+		"PARTIAL_REFUSE": 0,
+		"PARTIAL_REWIND": 1,
+		"PARTIAL_KEEP":   2,
+	}
+)
+
+func (x PartialChoice) Enum() *PartialChoice {
+	p := new(PartialChoice)
+	*p = x
+	return p
+}
+
+func (x PartialChoice) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PartialChoice) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvdpb_recovery_proto_enumTypes[0].Descriptor()
+}
+
+func (PartialChoice) Type() protoreflect.EnumType {
+	return &file_kvdpb_recovery_proto_enumTypes[0]
+}
+
+func (x PartialChoice) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PartialChoice.Descriptor instead.
+func (PartialChoice) EnumDescriptor() ([]byte, []int) {
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{0}
+}
+
 type RecoverResponse_Phase int32
 
 const (
@@ -65,11 +118,11 @@ func (x RecoverResponse_Phase) String() string {
 }
 
 func (RecoverResponse_Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvdpb_recovery_proto_enumTypes[0].Descriptor()
+	return file_kvdpb_recovery_proto_enumTypes[1].Descriptor()
 }
 
 func (RecoverResponse_Phase) Type() protoreflect.EnumType {
-	return &file_kvdpb_recovery_proto_enumTypes[0]
+	return &file_kvdpb_recovery_proto_enumTypes[1]
 }
 
 func (x RecoverResponse_Phase) Number() protoreflect.EnumNumber {
@@ -116,11 +169,11 @@ func (x RecoveredRange_Outcome) String() string {
 }
 
 func (RecoveredRange_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvdpb_recovery_proto_enumTypes[1].Descriptor()
+	return file_kvdpb_recovery_proto_enumTypes[2].Descriptor()
 }
 
 func (RecoveredRange_Outcome) Type() protoreflect.EnumType {
-	return &file_kvdpb_recovery_proto_enumTypes[1]
+	return &file_kvdpb_recovery_proto_enumTypes[2]
 }
 
 func (x RecoveredRange_Outcome) Number() protoreflect.EnumNumber {
@@ -129,15 +182,20 @@ func (x RecoveredRange_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RecoveredRange_Outcome.Descriptor instead.
 func (RecoveredRange_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{4, 0}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type RecoverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// lost lists the names or hexadecimal IDs of the members that will never run again.
+	// lost lists the names or hexadecimal IDs of the members that will never run again. It may be
+	// empty if the members were restored from volume snapshots.
 	Lost []string `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
 	// allow_empty is the consent to continue without the key ranges and tenants that have no replica.
-	AllowEmpty    bool `protobuf:"varint,2,opt,name=allow_empty,json=allowEmpty,proto3" json:"allow_empty,omitempty"`
+	AllowEmpty bool `protobuf:"varint,2,opt,name=allow_empty,json=allowEmpty,proto3" json:"allow_empty,omitempty"`
+	// allow_corrupt is the consent to rebuild a range from a corrupt replica if no intact one is left.
+	AllowCorrupt bool `protobuf:"varint,20,opt,name=allow_corrupt,json=allowCorrupt,proto3" json:"allow_corrupt,omitempty"`
+	// partial is used only for a cluster whose partial transactions cannot be reverted exactly.
+	Partial       PartialChoice `protobuf:"varint,21,opt,name=partial,proto3,enum=kvdpb.PartialChoice" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -184,6 +242,20 @@ func (x *RecoverRequest) GetAllowEmpty() bool {
 		return x.AllowEmpty
 	}
 	return false
+}
+
+func (x *RecoverRequest) GetAllowCorrupt() bool {
+	if x != nil {
+		return x.AllowCorrupt
+	}
+	return false
+}
+
+func (x *RecoverRequest) GetPartial() PartialChoice {
+	if x != nil {
+		return x.Partial
+	}
+	return PartialChoice_PARTIAL_REFUSE
 }
 
 type RecoverResponse struct {
@@ -339,8 +411,16 @@ type RecoveredCluster struct {
 	// abandons_standby means that the cluster is a standby that may have lost data, so its migration
 	// or restore must start over with a new cluster.
 	AbandonsStandby bool `protobuf:"varint,12,opt,name=abandons_standby,json=abandonsStandby,proto3" json:"abandons_standby,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// reverted lists the keys that the recovery reverts before it serves clients.
+	Reverted *Revert `protobuf:"bytes,20,opt,name=reverted,proto3" json:"reverted,omitempty"`
+	// inexact says why the partial transactions cannot be reverted exactly, or is empty. choice is
+	// then what the recovery does instead, and rewind lists the keys that PARTIAL_REWIND reverts.
+	// rewind is unset if that is impossible.
+	Inexact       string        `protobuf:"bytes,21,opt,name=inexact,proto3" json:"inexact,omitempty"`
+	Choice        PartialChoice `protobuf:"varint,22,opt,name=choice,proto3,enum=kvdpb.PartialChoice" json:"choice,omitempty"`
+	Rewind        *Revert       `protobuf:"bytes,23,opt,name=rewind,proto3" json:"rewind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecoveredCluster) Reset() {
@@ -457,6 +537,221 @@ func (x *RecoveredCluster) GetAbandonsStandby() bool {
 	return false
 }
 
+func (x *RecoveredCluster) GetReverted() *Revert {
+	if x != nil {
+		return x.Reverted
+	}
+	return nil
+}
+
+func (x *RecoveredCluster) GetInexact() string {
+	if x != nil {
+		return x.Inexact
+	}
+	return ""
+}
+
+func (x *RecoveredCluster) GetChoice() PartialChoice {
+	if x != nil {
+		return x.Choice
+	}
+	return PartialChoice_PARTIAL_REFUSE
+}
+
+func (x *RecoveredCluster) GetRewind() *Revert {
+	if x != nil {
+		return x.Rewind
+	}
+	return nil
+}
+
+// Revert describes the keys that get their earlier values back.
+type Revert struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// keys holds encoded keys, and may be truncated.
+	Keys [][]byte `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	// overwritten is one of the keys that a write which is not reverted has changed since.
+	Overwritten []byte `protobuf:"bytes,3,opt,name=overwritten,proto3" json:"overwritten,omitempty"`
+	// compacted means that the earlier values are no longer stored.
+	Compacted     bool `protobuf:"varint,4,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revert) Reset() {
+	*x = Revert{}
+	mi := &file_kvdpb_recovery_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revert) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revert) ProtoMessage() {}
+
+func (x *Revert) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_recovery_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revert.ProtoReflect.Descriptor instead.
+func (*Revert) Descriptor() ([]byte, []int) {
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Revert) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Revert) GetKeys() [][]byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Revert) GetOverwritten() []byte {
+	if x != nil {
+		return x.Overwritten
+	}
+	return nil
+}
+
+func (x *Revert) GetCompacted() bool {
+	if x != nil {
+		return x.Compacted
+	}
+	return false
+}
+
+// RevisionSpan includes both of its bounds.
+type RevisionSpan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         int64                  `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	Last          int64                  `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevisionSpan) Reset() {
+	*x = RevisionSpan{}
+	mi := &file_kvdpb_recovery_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevisionSpan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevisionSpan) ProtoMessage() {}
+
+func (x *RevisionSpan) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_recovery_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevisionSpan.ProtoReflect.Descriptor instead.
+func (*RevisionSpan) Descriptor() ([]byte, []int) {
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RevisionSpan) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *RevisionSpan) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+// CorruptReplica is a surviving replica that cannot be trusted.
+type CorruptReplica struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Host    uint64                 `protobuf:"varint,1,opt,name=host,proto3" json:"host,omitempty"`
+	Problem string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
+	// used means that the range is rebuilt from this replica, because no intact one is left.
+	Used          bool `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CorruptReplica) Reset() {
+	*x = CorruptReplica{}
+	mi := &file_kvdpb_recovery_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CorruptReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CorruptReplica) ProtoMessage() {}
+
+func (x *CorruptReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_recovery_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CorruptReplica.ProtoReflect.Descriptor instead.
+func (*CorruptReplica) Descriptor() ([]byte, []int) {
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CorruptReplica) GetHost() uint64 {
+	if x != nil {
+		return x.Host
+	}
+	return 0
+}
+
+func (x *CorruptReplica) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *CorruptReplica) GetUsed() bool {
+	if x != nil {
+		return x.Used
+	}
+	return false
+}
+
 type RecoveredRange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// start and end bound the encoded keys (package keyspace), end exclusive.
@@ -471,14 +766,15 @@ type RecoveredRange struct {
 	Source uint64 `protobuf:"varint,6,opt,name=source,proto3" json:"source,omitempty"`
 	// undecided_from is the first revision of an undecided commit that the range shares with a range
 	// that is not intact, or 0. The writes of that commit may be rolled back.
-	UndecidedFrom int64 `protobuf:"varint,7,opt,name=undecided_from,json=undecidedFrom,proto3" json:"undecided_from,omitempty"`
+	UndecidedFrom int64             `protobuf:"varint,7,opt,name=undecided_from,json=undecidedFrom,proto3" json:"undecided_from,omitempty"`
+	Corrupt       []*CorruptReplica `protobuf:"bytes,20,rep,name=corrupt,proto3" json:"corrupt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecoveredRange) Reset() {
 	*x = RecoveredRange{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[4]
+	mi := &file_kvdpb_recovery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +786,7 @@ func (x *RecoveredRange) String() string {
 func (*RecoveredRange) ProtoMessage() {}
 
 func (x *RecoveredRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[4]
+	mi := &file_kvdpb_recovery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +799,7 @@ func (x *RecoveredRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveredRange.ProtoReflect.Descriptor instead.
 func (*RecoveredRange) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RecoveredRange) GetStart() []byte {
@@ -555,6 +851,13 @@ func (x *RecoveredRange) GetUndecidedFrom() int64 {
 	return 0
 }
 
+func (x *RecoveredRange) GetCorrupt() []*CorruptReplica {
+	if x != nil {
+		return x.Corrupt
+	}
+	return nil
+}
+
 // PartialTransaction is a cross-shard commit, which may consist of several transactions.
 type PartialTransaction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -568,7 +871,7 @@ type PartialTransaction struct {
 
 func (x *PartialTransaction) Reset() {
 	*x = PartialTransaction{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[5]
+	mi := &file_kvdpb_recovery_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +883,7 @@ func (x *PartialTransaction) String() string {
 func (*PartialTransaction) ProtoMessage() {}
 
 func (x *PartialTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[5]
+	mi := &file_kvdpb_recovery_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +896,7 @@ func (x *PartialTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartialTransaction.ProtoReflect.Descriptor instead.
 func (*PartialTransaction) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PartialTransaction) GetFirstRevision() int64 {
@@ -625,7 +928,7 @@ type SurveyRequest struct {
 
 func (x *SurveyRequest) Reset() {
 	*x = SurveyRequest{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[6]
+	mi := &file_kvdpb_recovery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +940,7 @@ func (x *SurveyRequest) String() string {
 func (*SurveyRequest) ProtoMessage() {}
 
 func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[6]
+	mi := &file_kvdpb_recovery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +953,7 @@ func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyRequest.ProtoReflect.Descriptor instead.
 func (*SurveyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{9}
 }
 
 type SurveyResponse struct {
@@ -666,7 +969,7 @@ type SurveyResponse struct {
 
 func (x *SurveyResponse) Reset() {
 	*x = SurveyResponse{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[7]
+	mi := &file_kvdpb_recovery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +981,7 @@ func (x *SurveyResponse) String() string {
 func (*SurveyResponse) ProtoMessage() {}
 
 func (x *SurveyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[7]
+	mi := &file_kvdpb_recovery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +994,7 @@ func (x *SurveyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyResponse.ProtoReflect.Descriptor instead.
 func (*SurveyResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SurveyResponse) GetMember() uint64 {
@@ -728,16 +1031,18 @@ type ClusterSurvey struct {
 	Number uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Member uint64                 `protobuf:"varint,2,opt,name=member,proto3" json:"member,omitempty"`
 	// state is the cluster state at the end of the placement group's log.
-	State         *PlacementState  `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	Placement     *ReplicaSurvey   `protobuf:"bytes,4,opt,name=placement,proto3" json:"placement,omitempty"`
-	Shards        []*ReplicaSurvey `protobuf:"bytes,5,rep,name=shards,proto3" json:"shards,omitempty"`
+	State     *PlacementState  `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	Placement *ReplicaSurvey   `protobuf:"bytes,4,opt,name=placement,proto3" json:"placement,omitempty"`
+	Shards    []*ReplicaSurvey `protobuf:"bytes,5,rep,name=shards,proto3" json:"shards,omitempty"`
+	// restored means that the data is from a volume snapshot, so it may lack what it has acknowledged.
+	Restored      bool `protobuf:"varint,20,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterSurvey) Reset() {
 	*x = ClusterSurvey{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[8]
+	mi := &file_kvdpb_recovery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +1054,7 @@ func (x *ClusterSurvey) String() string {
 func (*ClusterSurvey) ProtoMessage() {}
 
 func (x *ClusterSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[8]
+	mi := &file_kvdpb_recovery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +1067,7 @@ func (x *ClusterSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSurvey.ProtoReflect.Descriptor instead.
 func (*ClusterSurvey) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ClusterSurvey) GetNumber() uint32 {
@@ -800,6 +1105,13 @@ func (x *ClusterSurvey) GetShards() []*ReplicaSurvey {
 	return nil
 }
 
+func (x *ClusterSurvey) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
 // ReplicaSurvey describes a replica as if it had applied its whole log.
 type ReplicaSurvey struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -834,14 +1146,16 @@ type ReplicaSurvey struct {
 	// reshaped is the index of the last unapplied step of a split or merge, or 0.
 	Reshaped uint64 `protobuf:"varint,28,opt,name=reshaped,proto3" json:"reshaped,omitempty"`
 	// undecided lists the cross-shard commits that have no committed decision in this replica.
-	Undecided     []*TxnTrace `protobuf:"bytes,29,rep,name=undecided,proto3" json:"undecided,omitempty"`
+	Undecided []*TxnTrace `protobuf:"bytes,29,rep,name=undecided,proto3" json:"undecided,omitempty"`
+	// reverted is KeptStore.reverted, if an earlier recovery has replaced the shard.
+	Reverted      []*RevisionSpan `protobuf:"bytes,40,rep,name=reverted,proto3" json:"reverted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaSurvey) Reset() {
 	*x = ReplicaSurvey{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[9]
+	mi := &file_kvdpb_recovery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -853,7 +1167,7 @@ func (x *ReplicaSurvey) String() string {
 func (*ReplicaSurvey) ProtoMessage() {}
 
 func (x *ReplicaSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[9]
+	mi := &file_kvdpb_recovery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -866,7 +1180,7 @@ func (x *ReplicaSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSurvey.ProtoReflect.Descriptor instead.
 func (*ReplicaSurvey) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReplicaSurvey) GetShard() uint64 {
@@ -1016,20 +1330,31 @@ func (x *ReplicaSurvey) GetUndecided() []*TxnTrace {
 	return nil
 }
 
+func (x *ReplicaSurvey) GetReverted() []*RevisionSpan {
+	if x != nil {
+		return x.Reverted
+	}
+	return nil
+}
+
 type TraceRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Cluster uint32                 `protobuf:"varint,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// replicas maps shard IDs to replica IDs.
+	// replicas maps shard IDs to the IDs of the replicas whose cross-shard transactions are wanted.
 	Replicas map[uint64]uint64 `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Only transactions above revision are of interest.
-	Revision      int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	// verify lists replicas whose files are read in full.
+	Verify []*ShardRebuild `protobuf:"bytes,4,rep,name=verify,proto3" json:"verify,omitempty"`
+	// rehearse lists rebuilds that are tried on a temporary copy.
+	Rehearse      []*ShardRebuild `protobuf:"bytes,5,rep,name=rehearse,proto3" json:"rehearse,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[10]
+	mi := &file_kvdpb_recovery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1366,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[10]
+	mi := &file_kvdpb_recovery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1379,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TraceRequest) GetCluster() uint32 {
@@ -1078,19 +1403,37 @@ func (x *TraceRequest) GetRevision() int64 {
 	return 0
 }
 
+func (x *TraceRequest) GetVerify() []*ShardRebuild {
+	if x != nil {
+		return x.Verify
+	}
+	return nil
+}
+
+func (x *TraceRequest) GetRehearse() []*ShardRebuild {
+	if x != nil {
+		return x.Rehearse
+	}
+	return nil
+}
+
 type TraceResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*ShardTrace          `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
 	Txns   []*TxnTrace            `protobuf:"bytes,2,rep,name=txns,proto3" json:"txns,omitempty"`
 	// horizon is the highest revision whose commit may have been truncated from a log.
-	Horizon       int64 `protobuf:"varint,3,opt,name=horizon,proto3" json:"horizon,omitempty"`
+	Horizon int64 `protobuf:"varint,3,opt,name=horizon,proto3" json:"horizon,omitempty"`
+	// problems has one element for each of TraceRequest.verify, which is empty for an intact replica.
+	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
+	// reverts has one element for each of TraceRequest.rehearse.
+	Reverts       []*Revert `protobuf:"bytes,5,rep,name=reverts,proto3" json:"reverts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TraceResponse) Reset() {
 	*x = TraceResponse{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[11]
+	mi := &file_kvdpb_recovery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1445,7 @@ func (x *TraceResponse) String() string {
 func (*TraceResponse) ProtoMessage() {}
 
 func (x *TraceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[11]
+	mi := &file_kvdpb_recovery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1458,7 @@ func (x *TraceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceResponse.ProtoReflect.Descriptor instead.
 func (*TraceResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TraceResponse) GetShards() []*ShardTrace {
@@ -1139,20 +1482,40 @@ func (x *TraceResponse) GetHorizon() int64 {
 	return 0
 }
 
-// ShardTrace lists the IDs of the transactions that are undecided in a shard at the end of its log,
-// and of those that have a commit record there.
+func (x *TraceResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *TraceResponse) GetReverts() []*Revert {
+	if x != nil {
+		return x.Reverts
+	}
+	return nil
+}
+
+// ShardTrace describes a replica at the end of its log.
 type ShardTrace struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	Prepared      [][]byte               `protobuf:"bytes,2,rep,name=prepared,proto3" json:"prepared,omitempty"`
-	Recorded      [][]byte               `protobuf:"bytes,3,rep,name=recorded,proto3" json:"recorded,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// prepared lists the IDs of the undecided transactions.
+	Prepared [][]byte `protobuf:"bytes,2,rep,name=prepared,proto3" json:"prepared,omitempty"`
+	// horizon is TraceResponse.horizon for this replica. Older releases do not set it.
+	Horizon *int64 `protobuf:"varint,4,opt,name=horizon,proto3,oneof" json:"horizon,omitempty"`
+	// partners is unset if the shard is below level 11.
+	Partners *TxnPartners `protobuf:"bytes,5,opt,name=partners,proto3" json:"partners,omitempty"`
+	// children lists the shards whose split is in the log. whole means that the log is not truncated.
+	Children      []uint64 `protobuf:"varint,6,rep,packed,name=children,proto3" json:"children,omitempty"`
+	Whole         bool     `protobuf:"varint,7,opt,name=whole,proto3" json:"whole,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardTrace) Reset() {
 	*x = ShardTrace{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[12]
+	mi := &file_kvdpb_recovery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1527,7 @@ func (x *ShardTrace) String() string {
 func (*ShardTrace) ProtoMessage() {}
 
 func (x *ShardTrace) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[12]
+	mi := &file_kvdpb_recovery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1540,7 @@ func (x *ShardTrace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTrace.ProtoReflect.Descriptor instead.
 func (*ShardTrace) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ShardTrace) GetShard() uint64 {
@@ -1194,11 +1557,32 @@ func (x *ShardTrace) GetPrepared() [][]byte {
 	return nil
 }
 
-func (x *ShardTrace) GetRecorded() [][]byte {
+func (x *ShardTrace) GetHorizon() int64 {
+	if x != nil && x.Horizon != nil {
+		return *x.Horizon
+	}
+	return 0
+}
+
+func (x *ShardTrace) GetPartners() *TxnPartners {
 	if x != nil {
-		return x.Recorded
+		return x.Partners
 	}
 	return nil
+}
+
+func (x *ShardTrace) GetChildren() []uint64 {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *ShardTrace) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
 }
 
 // TxnTrace is what some logs show of a cross-shard commit.
@@ -1214,13 +1598,15 @@ type TxnTrace struct {
 	Applied       bool     `protobuf:"varint,7,opt,name=applied,proto3" json:"applied,omitempty"`
 	Discarded     bool     `protobuf:"varint,8,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	AbortRecord   bool     `protobuf:"varint,9,opt,name=abort_record,json=abortRecord,proto3" json:"abort_record,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// staged_revision is the last revision that a staged commit has reserved.
+	StagedRevision int64 `protobuf:"varint,10,opt,name=staged_revision,json=stagedRevision,proto3" json:"staged_revision,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TxnTrace) Reset() {
 	*x = TxnTrace{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[13]
+	mi := &file_kvdpb_recovery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1618,7 @@ func (x *TxnTrace) String() string {
 func (*TxnTrace) ProtoMessage() {}
 
 func (x *TxnTrace) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[13]
+	mi := &file_kvdpb_recovery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1631,7 @@ func (x *TxnTrace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnTrace.ProtoReflect.Descriptor instead.
 func (*TxnTrace) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TxnTrace) GetId() []byte {
@@ -1311,6 +1697,13 @@ func (x *TxnTrace) GetAbortRecord() bool {
 	return false
 }
 
+func (x *TxnTrace) GetStagedRevision() int64 {
+	if x != nil {
+		return x.StagedRevision
+	}
+	return 0
+}
+
 type PauseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// lost lists members that will never run again. An order that waits only for them is discarded.
@@ -1323,7 +1716,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[14]
+	mi := &file_kvdpb_recovery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1728,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[14]
+	mi := &file_kvdpb_recovery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1741,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PauseRequest) GetLost() []uint64 {
@@ -1373,7 +1766,7 @@ type RecoveryProgressRequest struct {
 
 func (x *RecoveryProgressRequest) Reset() {
 	*x = RecoveryProgressRequest{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[15]
+	mi := &file_kvdpb_recovery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1778,7 @@ func (x *RecoveryProgressRequest) String() string {
 func (*RecoveryProgressRequest) ProtoMessage() {}
 
 func (x *RecoveryProgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[15]
+	mi := &file_kvdpb_recovery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1791,7 @@ func (x *RecoveryProgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryProgressRequest.ProtoReflect.Descriptor instead.
 func (*RecoveryProgressRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{18}
 }
 
 type RecoveryProgress struct {
@@ -1420,7 +1813,7 @@ type RecoveryProgress struct {
 
 func (x *RecoveryProgress) Reset() {
 	*x = RecoveryProgress{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[16]
+	mi := &file_kvdpb_recovery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +1825,7 @@ func (x *RecoveryProgress) String() string {
 func (*RecoveryProgress) ProtoMessage() {}
 
 func (x *RecoveryProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[16]
+	mi := &file_kvdpb_recovery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +1838,7 @@ func (x *RecoveryProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryProgress.ProtoReflect.Descriptor instead.
 func (*RecoveryProgress) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RecoveryProgress) GetPause() uint64 {
@@ -1499,7 +1892,7 @@ type RecoveryOrder struct {
 
 func (x *RecoveryOrder) Reset() {
 	*x = RecoveryOrder{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[17]
+	mi := &file_kvdpb_recovery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1904,7 @@ func (x *RecoveryOrder) String() string {
 func (*RecoveryOrder) ProtoMessage() {}
 
 func (x *RecoveryOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[17]
+	mi := &file_kvdpb_recovery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1917,7 @@ func (x *RecoveryOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryOrder.ProtoReflect.Descriptor instead.
 func (*RecoveryOrder) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RecoveryOrder) GetId() uint64 {
@@ -1577,13 +1970,14 @@ type ClusterOrder struct {
 	Rebuilds  []*ShardRebuild   `protobuf:"bytes,9,rep,name=rebuilds,proto3" json:"rebuilds,omitempty"`
 	// followup is set for one member of each cluster.
 	Followup      *RecoveryFollowup `protobuf:"bytes,10,opt,name=followup,proto3" json:"followup,omitempty"`
+	Keep          []*KeptStore      `protobuf:"bytes,20,rep,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterOrder) Reset() {
 	*x = ClusterOrder{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[18]
+	mi := &file_kvdpb_recovery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1989,7 @@ func (x *ClusterOrder) String() string {
 func (*ClusterOrder) ProtoMessage() {}
 
 func (x *ClusterOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[18]
+	mi := &file_kvdpb_recovery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +2002,7 @@ func (x *ClusterOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterOrder.ProtoReflect.Descriptor instead.
 func (*ClusterOrder) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ClusterOrder) GetNumber() uint32 {
@@ -1681,21 +2075,104 @@ func (x *ClusterOrder) GetFollowup() *RecoveryFollowup {
 	return nil
 }
 
+func (x *ClusterOrder) GetKeep() []*KeptStore {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+// KeptStore is the store of a shard that a recovery has replaced. Its member keeps it until the new
+// shards of its keys have all their replicas.
+type KeptStore struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Shard   uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Replica uint64                 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	Keys    *KeySpan               `protobuf:"bytes,3,opt,name=keys,proto3" json:"keys,omitempty"`
+	// reverted lists the revisions that recoveries have reverted in the other stores.
+	Reverted      []*RevisionSpan `protobuf:"bytes,4,rep,name=reverted,proto3" json:"reverted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptStore) Reset() {
+	*x = KeptStore{}
+	mi := &file_kvdpb_recovery_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptStore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptStore) ProtoMessage() {}
+
+func (x *KeptStore) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_recovery_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptStore.ProtoReflect.Descriptor instead.
+func (*KeptStore) Descriptor() ([]byte, []int) {
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *KeptStore) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *KeptStore) GetReplica() uint64 {
+	if x != nil {
+		return x.Replica
+	}
+	return 0
+}
+
+func (x *KeptStore) GetKeys() *KeySpan {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *KeptStore) GetReverted() []*RevisionSpan {
+	if x != nil {
+		return x.Reverted
+	}
+	return nil
+}
+
 // ShardRebuild creates the first store of a new shard from a replica of an old one.
 type ShardRebuild struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Shard   uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Replica uint64                 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
 	// last is the index up to which the replica's log is applied.
-	Last          uint64      `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	Into          *Descriptor `protobuf:"bytes,4,opt,name=into,proto3" json:"into,omitempty"`
+	Last uint64      `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	Into *Descriptor `protobuf:"bytes,4,opt,name=into,proto3" json:"into,omitempty"`
+	// decisions are applied after the log. The changes at the revisions in revert are then reverted.
+	Decisions []*TxnDecision  `protobuf:"bytes,5,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	Revert    []*RevisionSpan `protobuf:"bytes,6,rep,name=revert,proto3" json:"revert,omitempty"`
+	// revision, unless 0, is the revision of that revert, and the new shard's last revision.
+	Revision      int64 `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardRebuild) Reset() {
 	*x = ShardRebuild{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[19]
+	mi := &file_kvdpb_recovery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +2184,7 @@ func (x *ShardRebuild) String() string {
 func (*ShardRebuild) ProtoMessage() {}
 
 func (x *ShardRebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[19]
+	mi := &file_kvdpb_recovery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +2197,7 @@ func (x *ShardRebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRebuild.ProtoReflect.Descriptor instead.
 func (*ShardRebuild) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ShardRebuild) GetShard() uint64 {
@@ -1751,6 +2228,27 @@ func (x *ShardRebuild) GetInto() *Descriptor {
 	return nil
 }
 
+func (x *ShardRebuild) GetDecisions() []*TxnDecision {
+	if x != nil {
+		return x.Decisions
+	}
+	return nil
+}
+
+func (x *ShardRebuild) GetRevert() []*RevisionSpan {
+	if x != nil {
+		return x.Revert
+	}
+	return nil
+}
+
+func (x *ShardRebuild) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // RecoveryFollowup is the work that remains once a recovered cluster runs.
 type RecoveryFollowup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1765,7 +2263,7 @@ type RecoveryFollowup struct {
 
 func (x *RecoveryFollowup) Reset() {
 	*x = RecoveryFollowup{}
-	mi := &file_kvdpb_recovery_proto_msgTypes[20]
+	mi := &file_kvdpb_recovery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +2275,7 @@ func (x *RecoveryFollowup) String() string {
 func (*RecoveryFollowup) ProtoMessage() {}
 
 func (x *RecoveryFollowup) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_recovery_proto_msgTypes[20]
+	mi := &file_kvdpb_recovery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +2288,7 @@ func (x *RecoveryFollowup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryFollowup.ProtoReflect.Descriptor instead.
 func (*RecoveryFollowup) Descriptor() ([]byte, []int) {
-	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_recovery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RecoveryFollowup) GetMessage() string {
@@ -1818,11 +2316,13 @@ var File_kvdpb_recovery_proto protoreflect.FileDescriptor
 
 const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\n" +
-	"\x14kvdpb/recovery.proto\x12\x05kvdpb\x1a\x0fkvdpb/kvd.proto\x1a\x15kvdpb/placement.proto\"E\n" +
+	"\x14kvdpb/recovery.proto\x12\x05kvdpb\x1a\x0fkvdpb/kvd.proto\x1a\x14kvdpb/partners.proto\x1a\x15kvdpb/placement.proto\x1a\x0fkvdpb/txn.proto\"\x9a\x01\n" +
 	"\x0eRecoverRequest\x12\x12\n" +
 	"\x04lost\x18\x01 \x03(\tR\x04lost\x12\x1f\n" +
 	"\vallow_empty\x18\x02 \x01(\bR\n" +
-	"allowEmpty\"\xda\x01\n" +
+	"allowEmpty\x12#\n" +
+	"\rallow_corrupt\x18\x14 \x01(\bR\fallowCorrupt\x12.\n" +
+	"\apartial\x18\x15 \x01(\x0e2\x14.kvdpb.PartialChoiceR\apartial\"\xda\x01\n" +
 	"\x0fRecoverResponse\x122\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x1c.kvdpb.RecoverResponse.PhaseR\x05phase\x12'\n" +
 	"\x04plan\x18\x02 \x01(\v2\x13.kvdpb.RecoveryPlanR\x04plan\x12\x1f\n" +
@@ -1838,7 +2338,7 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\fRecoveryPlan\x12!\n" +
 	"\x04lost\x18\x01 \x03(\v2\r.kvdpb.MemberR\x04lost\x12+\n" +
 	"\tsurvivors\x18\x02 \x03(\v2\r.kvdpb.MemberR\tsurvivors\x123\n" +
-	"\bclusters\x18\x03 \x03(\v2\x17.kvdpb.RecoveredClusterR\bclusters\"\xd1\x03\n" +
+	"\bclusters\x18\x03 \x03(\v2\x17.kvdpb.RecoveredClusterR\bclusters\"\xeb\x04\n" +
 	"\x10RecoveredCluster\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aremoved\x18\x02 \x01(\bR\aremoved\x12!\n" +
@@ -1853,7 +2353,23 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\rbackup_target\x18\n" +
 	" \x01(\tR\fbackupTarget\x12-\n" +
 	"\x12unchecked_revision\x18\v \x01(\x03R\x11uncheckedRevision\x12)\n" +
-	"\x10abandons_standby\x18\f \x01(\bR\x0fabandonsStandby\"\x9a\x02\n" +
+	"\x10abandons_standby\x18\f \x01(\bR\x0fabandonsStandby\x12)\n" +
+	"\breverted\x18\x14 \x01(\v2\r.kvdpb.RevertR\breverted\x12\x18\n" +
+	"\ainexact\x18\x15 \x01(\tR\ainexact\x12,\n" +
+	"\x06choice\x18\x16 \x01(\x0e2\x14.kvdpb.PartialChoiceR\x06choice\x12%\n" +
+	"\x06rewind\x18\x17 \x01(\v2\r.kvdpb.RevertR\x06rewind\"r\n" +
+	"\x06Revert\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x12\n" +
+	"\x04keys\x18\x02 \x03(\fR\x04keys\x12 \n" +
+	"\voverwritten\x18\x03 \x01(\fR\voverwritten\x12\x1c\n" +
+	"\tcompacted\x18\x04 \x01(\bR\tcompacted\"8\n" +
+	"\fRevisionSpan\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x03R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x03R\x04last\"R\n" +
+	"\x0eCorruptReplica\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\x04R\x04host\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x12\n" +
+	"\x04used\x18\x03 \x01(\bR\x04used\"\xcb\x02\n" +
 	"\x0eRecoveredRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x127\n" +
@@ -1862,7 +2378,8 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\vunix_millis\x18\x05 \x01(\x03R\n" +
 	"unixMillis\x12\x16\n" +
 	"\x06source\x18\x06 \x01(\x04R\x06source\x12%\n" +
-	"\x0eundecided_from\x18\a \x01(\x03R\rundecidedFrom\"+\n" +
+	"\x0eundecided_from\x18\a \x01(\x03R\rundecidedFrom\x12/\n" +
+	"\acorrupt\x18\x14 \x03(\v2\x15.kvdpb.CorruptReplicaR\acorrupt\"+\n" +
 	"\aOutcome\x12\n" +
 	"\n" +
 	"\x06INTACT\x10\x00\x12\t\n" +
@@ -1877,13 +2394,14 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x123\n" +
 	"\bprogress\x18\x02 \x01(\v2\x17.kvdpb.RecoveryProgressR\bprogress\x12\x1c\n" +
 	"\tconnected\x18\x03 \x03(\x04R\tconnected\x120\n" +
-	"\bclusters\x18\x04 \x03(\v2\x14.kvdpb.ClusterSurveyR\bclusters\"\xce\x01\n" +
+	"\bclusters\x18\x04 \x03(\v2\x14.kvdpb.ClusterSurveyR\bclusters\"\xea\x01\n" +
 	"\rClusterSurvey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12+\n" +
 	"\x05state\x18\x03 \x01(\v2\x15.kvdpb.PlacementStateR\x05state\x122\n" +
 	"\tplacement\x18\x04 \x01(\v2\x14.kvdpb.ReplicaSurveyR\tplacement\x12,\n" +
-	"\x06shards\x18\x05 \x03(\v2\x14.kvdpb.ReplicaSurveyR\x06shards\"\x8c\x06\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.kvdpb.ReplicaSurveyR\x06shards\x12\x1a\n" +
+	"\brestored\x18\x14 \x01(\bR\brestored\"\xbd\x06\n" +
 	"\rReplicaSurvey\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x18\n" +
@@ -1907,27 +2425,37 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\amerging\x18\x1a \x01(\bR\amerging\x12%\n" +
 	"\x0esurrendered_to\x18\x1b \x01(\x04R\rsurrenderedTo\x12\x1a\n" +
 	"\breshaped\x18\x1c \x01(\x04R\breshaped\x12-\n" +
-	"\tundecided\x18\x1d \x03(\v2\x0f.kvdpb.TxnTraceR\tundecided\x1a8\n" +
+	"\tundecided\x18\x1d \x03(\v2\x0f.kvdpb.TxnTraceR\tundecided\x12/\n" +
+	"\breverted\x18( \x03(\v2\x13.kvdpb.RevisionSpanR\breverted\x1a8\n" +
 	"\n" +
 	"TermsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc0\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9e\x02\n" +
 	"\fTraceRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\rR\acluster\x12=\n" +
 	"\breplicas\x18\x02 \x03(\v2!.kvdpb.TraceRequest.ReplicasEntryR\breplicas\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\x1a;\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\x12+\n" +
+	"\x06verify\x18\x04 \x03(\v2\x13.kvdpb.ShardRebuildR\x06verify\x12/\n" +
+	"\brehearse\x18\x05 \x03(\v2\x13.kvdpb.ShardRebuildR\brehearse\x1a;\n" +
 	"\rReplicasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"y\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xbe\x01\n" +
 	"\rTraceResponse\x12)\n" +
 	"\x06shards\x18\x01 \x03(\v2\x11.kvdpb.ShardTraceR\x06shards\x12#\n" +
 	"\x04txns\x18\x02 \x03(\v2\x0f.kvdpb.TxnTraceR\x04txns\x12\x18\n" +
-	"\ahorizon\x18\x03 \x01(\x03R\ahorizon\"Z\n" +
+	"\ahorizon\x18\x03 \x01(\x03R\ahorizon\x12\x1a\n" +
+	"\bproblems\x18\x04 \x03(\tR\bproblems\x12'\n" +
+	"\areverts\x18\x05 \x03(\v2\r.kvdpb.RevertR\areverts\"\xd1\x01\n" +
 	"\n" +
 	"ShardTrace\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1a\n" +
-	"\bprepared\x18\x02 \x03(\fR\bprepared\x12\x1a\n" +
-	"\brecorded\x18\x03 \x03(\fR\brecorded\"\x8c\x02\n" +
+	"\bprepared\x18\x02 \x03(\fR\bprepared\x12\x1d\n" +
+	"\ahorizon\x18\x04 \x01(\x03H\x00R\ahorizon\x88\x01\x01\x12.\n" +
+	"\bpartners\x18\x05 \x01(\v2\x12.kvdpb.TxnPartnersR\bpartners\x12\x1a\n" +
+	"\bchildren\x18\x06 \x03(\x04R\bchildren\x12\x14\n" +
+	"\x05whole\x18\a \x01(\bR\x05wholeB\n" +
+	"\n" +
+	"\b_horizonJ\x04\b\x03\x10\x04\"\xb5\x02\n" +
 	"\bTxnTrace\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06anchor\x18\x02 \x01(\fR\x06anchor\x12\"\n" +
@@ -1937,7 +2465,9 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\x06staged\x18\x06 \x01(\bR\x06staged\x12\x18\n" +
 	"\aapplied\x18\a \x01(\bR\aapplied\x12\x1c\n" +
 	"\tdiscarded\x18\b \x01(\bR\tdiscarded\x12!\n" +
-	"\fabort_record\x18\t \x01(\bR\vabortRecord\"8\n" +
+	"\fabort_record\x18\t \x01(\bR\vabortRecord\x12'\n" +
+	"\x0fstaged_revision\x18\n" +
+	" \x01(\x03R\x0estagedRevision\"8\n" +
 	"\fPauseRequest\x12\x12\n" +
 	"\x04lost\x18\x01 \x03(\x04R\x04lost\x12\x14\n" +
 	"\x05renew\x18\x02 \x01(\bR\x05renew\"\x19\n" +
@@ -1958,7 +2488,7 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\trequested\x18\x05 \x03(\tR\trequested\x1a9\n" +
 	"\vPausesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x8a\x04\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xb0\x04\n" +
 	"\fClusterOrder\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12+\n" +
@@ -1971,22 +2501,35 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"non_voting\x18\b \x03(\v2\".kvdpb.ClusterOrder.NonVotingEntryR\tnonVoting\x12/\n" +
 	"\brebuilds\x18\t \x03(\v2\x13.kvdpb.ShardRebuildR\brebuilds\x123\n" +
 	"\bfollowup\x18\n" +
-	" \x01(\v2\x17.kvdpb.RecoveryFollowupR\bfollowup\x1a9\n" +
+	" \x01(\v2\x17.kvdpb.RecoveryFollowupR\bfollowup\x12$\n" +
+	"\x04keep\x18\x14 \x03(\v2\x10.kvdpb.KeptStoreR\x04keep\x1a9\n" +
 	"\vVotersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a<\n" +
 	"\x0eNonVotingEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"y\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x90\x01\n" +
+	"\tKeptStore\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
+	"\areplica\x18\x02 \x01(\x04R\areplica\x12\"\n" +
+	"\x04keys\x18\x03 \x01(\v2\x0e.kvdpb.KeySpanR\x04keys\x12/\n" +
+	"\breverted\x18\x04 \x03(\v2\x13.kvdpb.RevisionSpanR\breverted\"\xf4\x01\n" +
 	"\fShardRebuild\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x12%\n" +
-	"\x04into\x18\x04 \x01(\v2\x11.kvdpb.DescriptorR\x04into\"g\n" +
+	"\x04into\x18\x04 \x01(\v2\x11.kvdpb.DescriptorR\x04into\x120\n" +
+	"\tdecisions\x18\x05 \x03(\v2\x12.kvdpb.TxnDecisionR\tdecisions\x12+\n" +
+	"\x06revert\x18\x06 \x03(\v2\x13.kvdpb.RevisionSpanR\x06revert\x12\x1a\n" +
+	"\brevision\x18\a \x01(\x03R\brevision\"g\n" +
 	"\x10RecoveryFollowup\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12!\n" +
-	"\fcheck_leases\x18\x03 \x01(\bR\vcheckLeases2\x84\x01\n" +
+	"\fcheck_leases\x18\x03 \x01(\bR\vcheckLeases*I\n" +
+	"\rPartialChoice\x12\x12\n" +
+	"\x0ePARTIAL_REFUSE\x10\x00\x12\x12\n" +
+	"\x0ePARTIAL_REWIND\x10\x01\x12\x10\n" +
+	"\fPARTIAL_KEEP\x10\x022\x84\x01\n" +
 	"\rRecoveryAdmin\x127\n" +
 	"\x04Plan\x12\x15.kvdpb.RecoverRequest\x1a\x16.kvdpb.RecoverResponse\"\x00\x12:\n" +
 	"\aAdvance\x12\x15.kvdpb.RecoverRequest\x1a\x16.kvdpb.RecoverResponse\"\x002\xf0\x02\n" +
@@ -2010,92 +2553,115 @@ func file_kvdpb_recovery_proto_rawDescGZIP() []byte {
 	return file_kvdpb_recovery_proto_rawDescData
 }
 
-var file_kvdpb_recovery_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvdpb_recovery_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_kvdpb_recovery_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_kvdpb_recovery_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_kvdpb_recovery_proto_goTypes = []any{
-	(RecoverResponse_Phase)(0),      // 0: kvdpb.RecoverResponse.Phase
-	(RecoveredRange_Outcome)(0),     // 1: kvdpb.RecoveredRange.Outcome
-	(*RecoverRequest)(nil),          // 2: kvdpb.RecoverRequest
-	(*RecoverResponse)(nil),         // 3: kvdpb.RecoverResponse
-	(*RecoveryPlan)(nil),            // 4: kvdpb.RecoveryPlan
-	(*RecoveredCluster)(nil),        // 5: kvdpb.RecoveredCluster
-	(*RecoveredRange)(nil),          // 6: kvdpb.RecoveredRange
-	(*PartialTransaction)(nil),      // 7: kvdpb.PartialTransaction
-	(*SurveyRequest)(nil),           // 8: kvdpb.SurveyRequest
-	(*SurveyResponse)(nil),          // 9: kvdpb.SurveyResponse
-	(*ClusterSurvey)(nil),           // 10: kvdpb.ClusterSurvey
-	(*ReplicaSurvey)(nil),           // 11: kvdpb.ReplicaSurvey
-	(*TraceRequest)(nil),            // 12: kvdpb.TraceRequest
-	(*TraceResponse)(nil),           // 13: kvdpb.TraceResponse
-	(*ShardTrace)(nil),              // 14: kvdpb.ShardTrace
-	(*TxnTrace)(nil),                // 15: kvdpb.TxnTrace
-	(*PauseRequest)(nil),            // 16: kvdpb.PauseRequest
-	(*RecoveryProgressRequest)(nil), // 17: kvdpb.RecoveryProgressRequest
-	(*RecoveryProgress)(nil),        // 18: kvdpb.RecoveryProgress
-	(*RecoveryOrder)(nil),           // 19: kvdpb.RecoveryOrder
-	(*ClusterOrder)(nil),            // 20: kvdpb.ClusterOrder
-	(*ShardRebuild)(nil),            // 21: kvdpb.ShardRebuild
-	(*RecoveryFollowup)(nil),        // 22: kvdpb.RecoveryFollowup
-	nil,                             // 23: kvdpb.ReplicaSurvey.TermsEntry
-	nil,                             // 24: kvdpb.TraceRequest.ReplicasEntry
-	nil,                             // 25: kvdpb.RecoveryOrder.PausesEntry
-	nil,                             // 26: kvdpb.ClusterOrder.VotersEntry
-	nil,                             // 27: kvdpb.ClusterOrder.NonVotingEntry
-	(*Member)(nil),                  // 28: kvdpb.Member
-	(*PlacementState)(nil),          // 29: kvdpb.PlacementState
-	(*Descriptor)(nil),              // 30: kvdpb.Descriptor
+	(PartialChoice)(0),              // 0: kvdpb.PartialChoice
+	(RecoverResponse_Phase)(0),      // 1: kvdpb.RecoverResponse.Phase
+	(RecoveredRange_Outcome)(0),     // 2: kvdpb.RecoveredRange.Outcome
+	(*RecoverRequest)(nil),          // 3: kvdpb.RecoverRequest
+	(*RecoverResponse)(nil),         // 4: kvdpb.RecoverResponse
+	(*RecoveryPlan)(nil),            // 5: kvdpb.RecoveryPlan
+	(*RecoveredCluster)(nil),        // 6: kvdpb.RecoveredCluster
+	(*Revert)(nil),                  // 7: kvdpb.Revert
+	(*RevisionSpan)(nil),            // 8: kvdpb.RevisionSpan
+	(*CorruptReplica)(nil),          // 9: kvdpb.CorruptReplica
+	(*RecoveredRange)(nil),          // 10: kvdpb.RecoveredRange
+	(*PartialTransaction)(nil),      // 11: kvdpb.PartialTransaction
+	(*SurveyRequest)(nil),           // 12: kvdpb.SurveyRequest
+	(*SurveyResponse)(nil),          // 13: kvdpb.SurveyResponse
+	(*ClusterSurvey)(nil),           // 14: kvdpb.ClusterSurvey
+	(*ReplicaSurvey)(nil),           // 15: kvdpb.ReplicaSurvey
+	(*TraceRequest)(nil),            // 16: kvdpb.TraceRequest
+	(*TraceResponse)(nil),           // 17: kvdpb.TraceResponse
+	(*ShardTrace)(nil),              // 18: kvdpb.ShardTrace
+	(*TxnTrace)(nil),                // 19: kvdpb.TxnTrace
+	(*PauseRequest)(nil),            // 20: kvdpb.PauseRequest
+	(*RecoveryProgressRequest)(nil), // 21: kvdpb.RecoveryProgressRequest
+	(*RecoveryProgress)(nil),        // 22: kvdpb.RecoveryProgress
+	(*RecoveryOrder)(nil),           // 23: kvdpb.RecoveryOrder
+	(*ClusterOrder)(nil),            // 24: kvdpb.ClusterOrder
+	(*KeptStore)(nil),               // 25: kvdpb.KeptStore
+	(*ShardRebuild)(nil),            // 26: kvdpb.ShardRebuild
+	(*RecoveryFollowup)(nil),        // 27: kvdpb.RecoveryFollowup
+	nil,                             // 28: kvdpb.ReplicaSurvey.TermsEntry
+	nil,                             // 29: kvdpb.TraceRequest.ReplicasEntry
+	nil,                             // 30: kvdpb.RecoveryOrder.PausesEntry
+	nil,                             // 31: kvdpb.ClusterOrder.VotersEntry
+	nil,                             // 32: kvdpb.ClusterOrder.NonVotingEntry
+	(*Member)(nil),                  // 33: kvdpb.Member
+	(*PlacementState)(nil),          // 34: kvdpb.PlacementState
+	(*Descriptor)(nil),              // 35: kvdpb.Descriptor
+	(*TxnPartners)(nil),             // 36: kvdpb.TxnPartners
+	(*KeySpan)(nil),                 // 37: kvdpb.KeySpan
+	(*TxnDecision)(nil),             // 38: kvdpb.TxnDecision
 }
 var file_kvdpb_recovery_proto_depIdxs = []int32{
-	0,  // 0: kvdpb.RecoverResponse.phase:type_name -> kvdpb.RecoverResponse.Phase
-	4,  // 1: kvdpb.RecoverResponse.plan:type_name -> kvdpb.RecoveryPlan
-	28, // 2: kvdpb.RecoveryPlan.lost:type_name -> kvdpb.Member
-	28, // 3: kvdpb.RecoveryPlan.survivors:type_name -> kvdpb.Member
-	5,  // 4: kvdpb.RecoveryPlan.clusters:type_name -> kvdpb.RecoveredCluster
-	6,  // 5: kvdpb.RecoveredCluster.ranges:type_name -> kvdpb.RecoveredRange
-	7,  // 6: kvdpb.RecoveredCluster.partial:type_name -> kvdpb.PartialTransaction
-	1,  // 7: kvdpb.RecoveredRange.outcome:type_name -> kvdpb.RecoveredRange.Outcome
-	18, // 8: kvdpb.SurveyResponse.progress:type_name -> kvdpb.RecoveryProgress
-	10, // 9: kvdpb.SurveyResponse.clusters:type_name -> kvdpb.ClusterSurvey
-	29, // 10: kvdpb.ClusterSurvey.state:type_name -> kvdpb.PlacementState
-	11, // 11: kvdpb.ClusterSurvey.placement:type_name -> kvdpb.ReplicaSurvey
-	11, // 12: kvdpb.ClusterSurvey.shards:type_name -> kvdpb.ReplicaSurvey
-	23, // 13: kvdpb.ReplicaSurvey.terms:type_name -> kvdpb.ReplicaSurvey.TermsEntry
-	30, // 14: kvdpb.ReplicaSurvey.range:type_name -> kvdpb.Descriptor
-	30, // 15: kvdpb.ReplicaSurvey.child:type_name -> kvdpb.Descriptor
-	15, // 16: kvdpb.ReplicaSurvey.undecided:type_name -> kvdpb.TxnTrace
-	24, // 17: kvdpb.TraceRequest.replicas:type_name -> kvdpb.TraceRequest.ReplicasEntry
-	14, // 18: kvdpb.TraceResponse.shards:type_name -> kvdpb.ShardTrace
-	15, // 19: kvdpb.TraceResponse.txns:type_name -> kvdpb.TxnTrace
-	25, // 20: kvdpb.RecoveryOrder.pauses:type_name -> kvdpb.RecoveryOrder.PausesEntry
-	4,  // 21: kvdpb.RecoveryOrder.plan:type_name -> kvdpb.RecoveryPlan
-	20, // 22: kvdpb.RecoveryOrder.clusters:type_name -> kvdpb.ClusterOrder
-	29, // 23: kvdpb.ClusterOrder.state:type_name -> kvdpb.PlacementState
-	26, // 24: kvdpb.ClusterOrder.voters:type_name -> kvdpb.ClusterOrder.VotersEntry
-	27, // 25: kvdpb.ClusterOrder.non_voting:type_name -> kvdpb.ClusterOrder.NonVotingEntry
-	21, // 26: kvdpb.ClusterOrder.rebuilds:type_name -> kvdpb.ShardRebuild
-	22, // 27: kvdpb.ClusterOrder.followup:type_name -> kvdpb.RecoveryFollowup
-	30, // 28: kvdpb.ShardRebuild.into:type_name -> kvdpb.Descriptor
-	2,  // 29: kvdpb.RecoveryAdmin.Plan:input_type -> kvdpb.RecoverRequest
-	2,  // 30: kvdpb.RecoveryAdmin.Advance:input_type -> kvdpb.RecoverRequest
-	8,  // 31: kvdpb.Recovery.Survey:input_type -> kvdpb.SurveyRequest
-	12, // 32: kvdpb.Recovery.Trace:input_type -> kvdpb.TraceRequest
-	16, // 33: kvdpb.Recovery.Pause:input_type -> kvdpb.PauseRequest
-	16, // 34: kvdpb.Recovery.Unpause:input_type -> kvdpb.PauseRequest
-	19, // 35: kvdpb.Recovery.Prepare:input_type -> kvdpb.RecoveryOrder
-	17, // 36: kvdpb.Recovery.Progress:input_type -> kvdpb.RecoveryProgressRequest
-	3,  // 37: kvdpb.RecoveryAdmin.Plan:output_type -> kvdpb.RecoverResponse
-	3,  // 38: kvdpb.RecoveryAdmin.Advance:output_type -> kvdpb.RecoverResponse
-	9,  // 39: kvdpb.Recovery.Survey:output_type -> kvdpb.SurveyResponse
-	13, // 40: kvdpb.Recovery.Trace:output_type -> kvdpb.TraceResponse
-	18, // 41: kvdpb.Recovery.Pause:output_type -> kvdpb.RecoveryProgress
-	18, // 42: kvdpb.Recovery.Unpause:output_type -> kvdpb.RecoveryProgress
-	18, // 43: kvdpb.Recovery.Prepare:output_type -> kvdpb.RecoveryProgress
-	18, // 44: kvdpb.Recovery.Progress:output_type -> kvdpb.RecoveryProgress
-	37, // [37:45] is the sub-list for method output_type
-	29, // [29:37] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	0,  // 0: kvdpb.RecoverRequest.partial:type_name -> kvdpb.PartialChoice
+	1,  // 1: kvdpb.RecoverResponse.phase:type_name -> kvdpb.RecoverResponse.Phase
+	5,  // 2: kvdpb.RecoverResponse.plan:type_name -> kvdpb.RecoveryPlan
+	33, // 3: kvdpb.RecoveryPlan.lost:type_name -> kvdpb.Member
+	33, // 4: kvdpb.RecoveryPlan.survivors:type_name -> kvdpb.Member
+	6,  // 5: kvdpb.RecoveryPlan.clusters:type_name -> kvdpb.RecoveredCluster
+	10, // 6: kvdpb.RecoveredCluster.ranges:type_name -> kvdpb.RecoveredRange
+	11, // 7: kvdpb.RecoveredCluster.partial:type_name -> kvdpb.PartialTransaction
+	7,  // 8: kvdpb.RecoveredCluster.reverted:type_name -> kvdpb.Revert
+	0,  // 9: kvdpb.RecoveredCluster.choice:type_name -> kvdpb.PartialChoice
+	7,  // 10: kvdpb.RecoveredCluster.rewind:type_name -> kvdpb.Revert
+	2,  // 11: kvdpb.RecoveredRange.outcome:type_name -> kvdpb.RecoveredRange.Outcome
+	9,  // 12: kvdpb.RecoveredRange.corrupt:type_name -> kvdpb.CorruptReplica
+	22, // 13: kvdpb.SurveyResponse.progress:type_name -> kvdpb.RecoveryProgress
+	14, // 14: kvdpb.SurveyResponse.clusters:type_name -> kvdpb.ClusterSurvey
+	34, // 15: kvdpb.ClusterSurvey.state:type_name -> kvdpb.PlacementState
+	15, // 16: kvdpb.ClusterSurvey.placement:type_name -> kvdpb.ReplicaSurvey
+	15, // 17: kvdpb.ClusterSurvey.shards:type_name -> kvdpb.ReplicaSurvey
+	28, // 18: kvdpb.ReplicaSurvey.terms:type_name -> kvdpb.ReplicaSurvey.TermsEntry
+	35, // 19: kvdpb.ReplicaSurvey.range:type_name -> kvdpb.Descriptor
+	35, // 20: kvdpb.ReplicaSurvey.child:type_name -> kvdpb.Descriptor
+	19, // 21: kvdpb.ReplicaSurvey.undecided:type_name -> kvdpb.TxnTrace
+	8,  // 22: kvdpb.ReplicaSurvey.reverted:type_name -> kvdpb.RevisionSpan
+	29, // 23: kvdpb.TraceRequest.replicas:type_name -> kvdpb.TraceRequest.ReplicasEntry
+	26, // 24: kvdpb.TraceRequest.verify:type_name -> kvdpb.ShardRebuild
+	26, // 25: kvdpb.TraceRequest.rehearse:type_name -> kvdpb.ShardRebuild
+	18, // 26: kvdpb.TraceResponse.shards:type_name -> kvdpb.ShardTrace
+	19, // 27: kvdpb.TraceResponse.txns:type_name -> kvdpb.TxnTrace
+	7,  // 28: kvdpb.TraceResponse.reverts:type_name -> kvdpb.Revert
+	36, // 29: kvdpb.ShardTrace.partners:type_name -> kvdpb.TxnPartners
+	30, // 30: kvdpb.RecoveryOrder.pauses:type_name -> kvdpb.RecoveryOrder.PausesEntry
+	5,  // 31: kvdpb.RecoveryOrder.plan:type_name -> kvdpb.RecoveryPlan
+	24, // 32: kvdpb.RecoveryOrder.clusters:type_name -> kvdpb.ClusterOrder
+	34, // 33: kvdpb.ClusterOrder.state:type_name -> kvdpb.PlacementState
+	31, // 34: kvdpb.ClusterOrder.voters:type_name -> kvdpb.ClusterOrder.VotersEntry
+	32, // 35: kvdpb.ClusterOrder.non_voting:type_name -> kvdpb.ClusterOrder.NonVotingEntry
+	26, // 36: kvdpb.ClusterOrder.rebuilds:type_name -> kvdpb.ShardRebuild
+	27, // 37: kvdpb.ClusterOrder.followup:type_name -> kvdpb.RecoveryFollowup
+	25, // 38: kvdpb.ClusterOrder.keep:type_name -> kvdpb.KeptStore
+	37, // 39: kvdpb.KeptStore.keys:type_name -> kvdpb.KeySpan
+	8,  // 40: kvdpb.KeptStore.reverted:type_name -> kvdpb.RevisionSpan
+	35, // 41: kvdpb.ShardRebuild.into:type_name -> kvdpb.Descriptor
+	38, // 42: kvdpb.ShardRebuild.decisions:type_name -> kvdpb.TxnDecision
+	8,  // 43: kvdpb.ShardRebuild.revert:type_name -> kvdpb.RevisionSpan
+	3,  // 44: kvdpb.RecoveryAdmin.Plan:input_type -> kvdpb.RecoverRequest
+	3,  // 45: kvdpb.RecoveryAdmin.Advance:input_type -> kvdpb.RecoverRequest
+	12, // 46: kvdpb.Recovery.Survey:input_type -> kvdpb.SurveyRequest
+	16, // 47: kvdpb.Recovery.Trace:input_type -> kvdpb.TraceRequest
+	20, // 48: kvdpb.Recovery.Pause:input_type -> kvdpb.PauseRequest
+	20, // 49: kvdpb.Recovery.Unpause:input_type -> kvdpb.PauseRequest
+	23, // 50: kvdpb.Recovery.Prepare:input_type -> kvdpb.RecoveryOrder
+	21, // 51: kvdpb.Recovery.Progress:input_type -> kvdpb.RecoveryProgressRequest
+	4,  // 52: kvdpb.RecoveryAdmin.Plan:output_type -> kvdpb.RecoverResponse
+	4,  // 53: kvdpb.RecoveryAdmin.Advance:output_type -> kvdpb.RecoverResponse
+	13, // 54: kvdpb.Recovery.Survey:output_type -> kvdpb.SurveyResponse
+	17, // 55: kvdpb.Recovery.Trace:output_type -> kvdpb.TraceResponse
+	22, // 56: kvdpb.Recovery.Pause:output_type -> kvdpb.RecoveryProgress
+	22, // 57: kvdpb.Recovery.Unpause:output_type -> kvdpb.RecoveryProgress
+	22, // 58: kvdpb.Recovery.Prepare:output_type -> kvdpb.RecoveryProgress
+	22, // 59: kvdpb.Recovery.Progress:output_type -> kvdpb.RecoveryProgress
+	52, // [52:60] is the sub-list for method output_type
+	44, // [44:52] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_recovery_proto_init() }
@@ -2104,14 +2670,17 @@ func file_kvdpb_recovery_proto_init() {
 		return
 	}
 	file_kvdpb_kvd_proto_init()
+	file_kvdpb_partners_proto_init()
 	file_kvdpb_placement_proto_init()
+	file_kvdpb_txn_proto_init()
+	file_kvdpb_recovery_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_recovery_proto_rawDesc), len(file_kvdpb_recovery_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   26,
+			NumEnums:      3,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

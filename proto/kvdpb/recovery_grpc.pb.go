@@ -187,7 +187,7 @@ const (
 type RecoveryClient interface {
 	// Survey reports the replicas on this member's disk.
 	Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyResponse, error)
-	// Trace reports the cross-shard transactions in some of those replicas.
+	// Trace examines some of those replicas. It changes nothing.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (*TraceResponse, error)
 	// Pause stops all replicas, or keeps them stopped for a while longer.
 	Pause(ctx context.Context, in *PauseRequest, opts ...grpc.CallOption) (*RecoveryProgress, error)
@@ -274,7 +274,7 @@ func (c *recoveryClient) Progress(ctx context.Context, in *RecoveryProgressReque
 type RecoveryServer interface {
 	// Survey reports the replicas on this member's disk.
 	Survey(context.Context, *SurveyRequest) (*SurveyResponse, error)
-	// Trace reports the cross-shard transactions in some of those replicas.
+	// Trace examines some of those replicas. It changes nothing.
 	Trace(context.Context, *TraceRequest) (*TraceResponse, error)
 	// Pause stops all replicas, or keeps them stopped for a while longer.
 	Pause(context.Context, *PauseRequest) (*RecoveryProgress, error)

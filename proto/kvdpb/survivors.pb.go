@@ -182,8 +182,10 @@ type SurvivingReplica struct {
 	// keys is what the replica stores, including the half that an unfinished split has frozen.
 	Keys *KeySpan `protobuf:"bytes,5,opt,name=keys,proto3" json:"keys,omitempty"`
 	// last_term and last_index locate the end of the replica's Raft log. They are 0 if it is unknown.
-	LastTerm      uint64 `protobuf:"varint,6,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
-	LastIndex     uint64 `protobuf:"varint,7,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	LastTerm  uint64 `protobuf:"varint,6,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	LastIndex uint64 `protobuf:"varint,7,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// corrupt means that the member has found corruption in the replica's store.
+	Corrupt       bool `protobuf:"varint,8,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +269,13 @@ func (x *SurvivingReplica) GetLastIndex() uint64 {
 	return 0
 }
 
+func (x *SurvivingReplica) GetCorrupt() bool {
+	if x != nil {
+		return x.Corrupt
+	}
+	return false
+}
+
 type SurvivingCommit struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Record *TxnRecord             `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
@@ -332,8 +341,10 @@ type SurvivorState struct {
 	// that the replica had not applied.
 	Commits           []*SurvivingCommit `protobuf:"bytes,4,rep,name=commits,proto3" json:"commits,omitempty"`
 	ForgottenRevision int64              `protobuf:"varint,5,opt,name=forgotten_revision,json=forgottenRevision,proto3" json:"forgotten_revision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// partners is unset if the shard is below level 11.
+	Partners      *TxnPartners `protobuf:"bytes,6,opt,name=partners,proto3" json:"partners,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SurvivorState) Reset() {
@@ -401,6 +412,13 @@ func (x *SurvivorState) GetForgottenRevision() int64 {
 	return 0
 }
 
+func (x *SurvivorState) GetPartners() *TxnPartners {
+	if x != nil {
+		return x.Partners
+	}
+	return nil
+}
+
 // SnapshotGaps lists the key ranges in which a snapshot without quorum may lack acknowledged
 // writes. A member sends it in the trailer of Maintenance.Snapshot.
 type SnapshotGaps struct {
@@ -409,7 +427,9 @@ type SnapshotGaps struct {
 	Gaps  []*SnapshotGap `protobuf:"bytes,1,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	Total uint32         `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
 	// shards is the number of all shards.
-	Shards        uint32 `protobuf:"varint,3,opt,name=shards,proto3" json:"shards,omitempty"`
+	Shards uint32 `protobuf:"varint,3,opt,name=shards,proto3" json:"shards,omitempty"`
+	// reverted lists the keys of the partial transactions that the snapshot leaves out.
+	Reverted      *Revert `protobuf:"bytes,4,opt,name=reverted,proto3" json:"reverted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -463,6 +483,13 @@ func (x *SnapshotGaps) GetShards() uint32 {
 		return x.Shards
 	}
 	return 0
+}
+
+func (x *SnapshotGaps) GetReverted() *Revert {
+	if x != nil {
+		return x.Reverted
+	}
+	return nil
 }
 
 type SnapshotGap struct {
@@ -531,7 +558,7 @@ var File_kvdpb_survivors_proto protoreflect.FileDescriptor
 
 const file_kvdpb_survivors_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvdpb/survivors.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x0fkvdpb/kvd.proto\x1a\x0fkvdpb/txn.proto\"W\n" +
+	"\x15kvdpb/survivors.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x0fkvdpb/kvd.proto\x1a\x14kvdpb/partners.proto\x1a\x14kvdpb/recovery.proto\x1a\x0fkvdpb/txn.proto\"W\n" +
 	"\x10SurvivorsRequest\x12\x1f\n" +
 	"\vstate_index\x18\x01 \x01(\x04R\n" +
 	"stateIndex\x12\"\n" +
@@ -544,7 +571,7 @@ const file_kvdpb_survivors_proto_rawDesc = "" +
 	"\x04auth\x18\x04 \x01(\v2\x10.kvdpb.AuthStateR\x04auth\x120\n" +
 	"\acommits\x18\x05 \x03(\v2\x16.kvdpb.SurvivingCommitR\acommits\x12-\n" +
 	"\x12forgotten_revision\x18\x06 \x01(\x03R\x11forgottenRevision\x12+\n" +
-	"\x11resolved_revision\x18\a \x01(\x03R\x10resolvedRevision\"\xde\x01\n" +
+	"\x11resolved_revision\x18\a \x01(\x03R\x10resolvedRevision\"\xf8\x01\n" +
 	"\x10SurvivingReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1e\n" +
 	"\n" +
@@ -555,20 +582,23 @@ const file_kvdpb_survivors_proto_rawDesc = "" +
 	"\x04keys\x18\x05 \x01(\v2\x0e.kvdpb.KeySpanR\x04keys\x12\x1b\n" +
 	"\tlast_term\x18\x06 \x01(\x04R\blastTerm\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\a \x01(\x04R\tlastIndex\"b\n" +
+	"last_index\x18\a \x01(\x04R\tlastIndex\x12\x18\n" +
+	"\acorrupt\x18\b \x01(\bR\acorrupt\"b\n" +
 	"\x0fSurvivingCommit\x12(\n" +
 	"\x06record\x18\x01 \x01(\v2\x10.kvdpb.TxnRecordR\x06record\x12%\n" +
-	"\x0efirst_revision\x18\x02 \x01(\x03R\rfirstRevision\"\xe5\x01\n" +
+	"\x0efirst_revision\x18\x02 \x01(\x03R\rfirstRevision\"\x95\x02\n" +
 	"\rSurvivorState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12+\n" +
 	"\bprepared\x18\x02 \x03(\v2\x0f.kvdpb.PreparedR\bprepared\x12*\n" +
 	"\arecords\x18\x03 \x03(\v2\x10.kvdpb.TxnRecordR\arecords\x120\n" +
 	"\acommits\x18\x04 \x03(\v2\x16.kvdpb.SurvivingCommitR\acommits\x12-\n" +
-	"\x12forgotten_revision\x18\x05 \x01(\x03R\x11forgottenRevision\"d\n" +
+	"\x12forgotten_revision\x18\x05 \x01(\x03R\x11forgottenRevision\x12.\n" +
+	"\bpartners\x18\x06 \x01(\v2\x12.kvdpb.TxnPartnersR\bpartners\"\x8f\x01\n" +
 	"\fSnapshotGaps\x12&\n" +
 	"\x04gaps\x18\x01 \x03(\v2\x12.kvdpb.SnapshotGapR\x04gaps\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x16\n" +
-	"\x06shards\x18\x03 \x01(\rR\x06shards\"c\n" +
+	"\x06shards\x18\x03 \x01(\rR\x06shards\x12)\n" +
+	"\breverted\x18\x04 \x01(\v2\r.kvdpb.RevertR\breverted\"c\n" +
 	"\vSnapshotGap\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\"\n" +
 	"\x04keys\x18\x02 \x01(\v2\x0e.kvdpb.KeySpanR\x04keys\x12\x1a\n" +
@@ -602,6 +632,8 @@ var file_kvdpb_survivors_proto_goTypes = []any{
 	(*KeySpan)(nil),           // 9: kvdpb.KeySpan
 	(*TxnRecord)(nil),         // 10: kvdpb.TxnRecord
 	(*Prepared)(nil),          // 11: kvdpb.Prepared
+	(*TxnPartners)(nil),       // 12: kvdpb.TxnPartners
+	(*Revert)(nil),            // 13: kvdpb.Revert
 }
 var file_kvdpb_survivors_proto_depIdxs = []int32{
 	2,  // 0: kvdpb.SurvivorsResponse.replicas:type_name -> kvdpb.SurvivingReplica
@@ -613,15 +645,17 @@ var file_kvdpb_survivors_proto_depIdxs = []int32{
 	11, // 6: kvdpb.SurvivorState.prepared:type_name -> kvdpb.Prepared
 	10, // 7: kvdpb.SurvivorState.records:type_name -> kvdpb.TxnRecord
 	3,  // 8: kvdpb.SurvivorState.commits:type_name -> kvdpb.SurvivingCommit
-	6,  // 9: kvdpb.SnapshotGaps.gaps:type_name -> kvdpb.SnapshotGap
-	9,  // 10: kvdpb.SnapshotGap.keys:type_name -> kvdpb.KeySpan
-	0,  // 11: kvdpb.Survivors.List:input_type -> kvdpb.SurvivorsRequest
-	1,  // 12: kvdpb.Survivors.List:output_type -> kvdpb.SurvivorsResponse
-	12, // [12:13] is the sub-list for method output_type
-	11, // [11:12] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	12, // 9: kvdpb.SurvivorState.partners:type_name -> kvdpb.TxnPartners
+	6,  // 10: kvdpb.SnapshotGaps.gaps:type_name -> kvdpb.SnapshotGap
+	13, // 11: kvdpb.SnapshotGaps.reverted:type_name -> kvdpb.Revert
+	9,  // 12: kvdpb.SnapshotGap.keys:type_name -> kvdpb.KeySpan
+	0,  // 13: kvdpb.Survivors.List:input_type -> kvdpb.SurvivorsRequest
+	1,  // 14: kvdpb.Survivors.List:output_type -> kvdpb.SurvivorsResponse
+	14, // [14:15] is the sub-list for method output_type
+	13, // [13:14] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_survivors_proto_init() }
@@ -631,6 +665,8 @@ func file_kvdpb_survivors_proto_init() {
 	}
 	file_kvdpb_auth_proto_init()
 	file_kvdpb_kvd_proto_init()
+	file_kvdpb_partners_proto_init()
+	file_kvdpb_recovery_proto_init()
 	file_kvdpb_txn_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

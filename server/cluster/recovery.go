@@ -3,15 +3,19 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/recovery/forcenew"
@@ -21,6 +25,8 @@ import (
 const (
 	// followupRetry is the pause after a failed request of the follow-up.
 	followupRetry = 250 * time.Millisecond
+	// keptInterval is how often a member checks whether it still needs the stores of replaced shards.
+	keptInterval = 2 * time.Second
 	// orphanTTL is the TTL in seconds of a lease whose record was lost. A client that still runs
 	// has that long to renew the lease.
 	orphanTTL = 60
@@ -32,6 +38,9 @@ const (
 // until every shard serves, repairs the leases and records the event. After a restart, the work
 // begins again.
 func (c *Cluster) FollowUpOnRecovery() {
+	if c.Manager.ReleaseKept(func(*kvdpb.KeptStore) bool { return true }) {
+		c.Go(c.releaseKeptStores)
+	}
 	f, err := forcenew.ReadFollowup(c.Dir)
 	c.LogError("follow up on the recovery", err)
 	if f == nil {
@@ -45,6 +54,24 @@ func (c *Cluster) FollowUpOnRecovery() {
 		c.Events.RecordProcess(&kvdpb.ClusterEvent{Message: f.Message, Reason: f.Reason, Warning: true})
 		c.persist(ctx, func(context.Context) error { return forcenew.FinishFollowup(c.Dir) })
 	})
+}
+
+// releaseKeptStores deletes each store that a recovery has replaced, once the new shards of its keys
+// have all their replicas.
+func (c *Cluster) releaseKeptStores(ctx context.Context) {
+	for c.persist(ctx, c.Placement.Barrier) {
+		v := c.Placement.View()
+		incomplete := func(d *kvdpb.Descriptor) bool {
+			copied := slices.DeleteFunc(slices.Clone(d.Replicas), func(r *kvdpb.Replica) bool { return !r.LastingVoter() || r.Joining || r.Rebuild })
+			return len(copied) < v.WantedReplicas()
+		}
+		needed := func(k *kvdpb.KeptStore) bool {
+			return slices.ContainsFunc(v.Map.Overlapping(keyspace.Span{Start: k.Keys.GetStart(), End: k.Keys.GetEnd()}), incomplete)
+		}
+		if !c.Manager.ReleaseKept(needed) || !timeutil.Sleep(ctx, keptInterval) {
+			return
+		}
+	}
 }
 
 // persist repeats a step until it succeeds. It returns false if ctx ends first.
@@ -69,7 +96,7 @@ func (c *Cluster) readAllShards(ctx context.Context) error {
 		if len(key) == 0 {
 			key = []byte{0}
 		}
-		if _, err := c.Router.Range(ctx, &pb.RangeRequest{Key: key, CountOnly: true}); err != nil {
+		if _, err := c.Router.Range(ctx, &pb.RangeRequest{Key: key, CountOnly: true}); err != nil && !isCorrupt(err) {
 			return err
 		}
 	}
@@ -77,35 +104,45 @@ func (c *Cluster) readAllShards(ctx context.Context) error {
 	return err
 }
 
+func isCorrupt(err error) bool {
+	return errors.Is(err, mvcc.ErrCorrupt) || status.Code(err) == codes.DataLoss
+}
+
 // repairLeases makes sure that every attached key is deleted when its lease ends. A lease's record
-// and its keys can be in different shards, of which only one has lost writes.
+// and its keys can be in different shards, of which only one has lost writes. The rest of a
+// shard is skipped if it is corrupt.
 func (c *Cluster) repairLeases(ctx context.Context) bool {
-	type attachment struct {
-		lease int64
-		shard *kvdpb.Descriptor
-	}
 	for from := []byte{0}; from != nil; {
+		span := shardstate.SpanOf(c.Placement.Map().Lookup(keyspace.User(from))).Intersect(keyspace.Users())
+		next, _ := keyspace.UserKey(span.End) // nil after the last shard
+		end := next
+		if end == nil {
+			end = []byte{0}
+		}
 		var page *pb.RangeResponse
 		if !c.persist(ctx, func(ctx context.Context) (err error) {
-			page, err = c.Router.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, Limit: followupPage})
+			page, err = c.Router.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: end, Limit: followupPage})
+			if isCorrupt(err) {
+				c.Log.Warn("cannot repair the leases of a corrupt shard after the recovery", zap.Error(err))
+				page, err = &pb.RangeResponse{}, nil
+			}
 			return err
 		}) {
 			return false
 		}
-		done := map[attachment]bool{}
+		done := map[int64]bool{}
 		for _, kv := range page.Kvs {
-			a := attachment{kv.Lease, c.Placement.Map().Lookup(keyspace.User(kv.Key))}
-			if a.lease == 0 || done[a] {
+			if kv.Lease == 0 || done[kv.Lease] {
 				continue
 			}
 			if !c.persist(ctx, func(ctx context.Context) (err error) {
-				done[a], err = c.reattach(ctx, kv, shardstate.SpanOf(a.shard).Intersect(keyspace.Users()))
+				done[kv.Lease], err = c.reattach(ctx, kv, span)
 				return err
 			}) {
 				return false
 			}
 		}
-		from = nil
+		from = next
 		if page.More {
 			from = append(page.Kvs[len(page.Kvs)-1].Key, 0)
 		}

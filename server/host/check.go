@@ -10,6 +10,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/server/joining"
+	"github.com/kvd-io/kvd/server/recovery/forcenew"
 )
 
 // CheckDirectory makes those startup checks of the data directory that need no lock and write
@@ -51,11 +52,14 @@ func CheckDirectory(ctx context.Context, cfg *config.Config) error {
 }
 
 // openRuns reads runsFile. It fails if other members have found the data directory to be outdated,
-// unless --force-new-cluster continues without them.
+// unless --force-new-cluster continues without them or the directory awaits a recovery.
 func openRuns(cfg *config.Config) (*peer.Runs, error) {
 	runs, err := peer.OpenRuns(filepath.Join(cfg.DataDir, runsFile))
-	if cfg.ForceNewCluster && errors.Is(err, peer.ErrOutlived) {
-		return runs, nil
+	if !errors.Is(err, peer.ErrOutlived) {
+		return runs, err
+	}
+	if restored, failed := forcenew.AwaitsRecovery(cfg.DataDir); restored || cfg.ForceNewCluster || failed != nil {
+		return runs, failed
 	}
 	return runs, err
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/server/descriptors"
 	"github.com/kvd-io/kvd/server/joining"
+	"github.com/kvd-io/kvd/server/recovery/forcenew"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/manager"
 )
@@ -65,6 +66,10 @@ type Host struct {
 	// ShareHeartbeat lets the idle tenants on this host store the heartbeats of their backups in
 	// one file. It is set before any tenant starts.
 	ShareHeartbeat func(target, name string, content []byte, stored func()) bool
+	// Forced means that --force-new-cluster has taken effect at this start.
+	Forced bool
+	// Restored means that the data is from a volume snapshot, and must not run before a recovery.
+	Restored bool
 
 	residents residents
 	// tunnels delivers the peer traffic of the tenant members on this host. Listen sets it before
@@ -151,6 +156,16 @@ func (h *Host) openDirectory(ctx context.Context) (err error) {
 	h.Identity, h.Roster = id, newRoster(h.Config, id)
 	if h.Runs, err = openRuns(h.Config); err != nil {
 		return h.explain(err)
+	}
+	if h.Restored, err = forcenew.AwaitsRecovery(h.Config.DataDir); err != nil {
+		return err
+	}
+	if h.Restored {
+		// No replica will run, so the members may connect although their histories conflict.
+		h.Roster.lineage = nil
+		if err := h.Runs.Renew(); err != nil {
+			return err
+		}
 	}
 	id.Incarnation = h.Runs.Incarnation(id.Incarnation)
 	dir := zap.String("data-dir", h.Config.DataDir)

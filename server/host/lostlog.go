@@ -76,8 +76,8 @@ func (h *Host) storedPeers() (n int, known bool) {
 	}
 	defer func() { h.LogError("close the store of the placement group", store.Close()) }()
 	stored, err := placement.Foresee(placement.NewStorage(store), func(uint64, func([]byte) error) error { return nil })
-	if err != nil || !stored.State().Initialized {
+	if err != nil || !stored.Initialized {
 		return 0, false
 	}
-	return len(stored.State().Members) - 1, true
+	return len(stored.Members) - 1, true
 }

@@ -1,16 +1,18 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"os"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/datadir/space"
+	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/server/joining"
 	"github.com/kvd-io/kvd/server/recovery/forcenew"
 )
@@ -62,7 +64,19 @@ func (h *Host) openRaft(context.Context) (err error) {
 func (h *Host) Disk() *forcenew.Disk { return h.diskWith(h.Raft.Logs()) }
 
 func (h *Host) diskWith(logs *multiraft.Logs) *forcenew.Disk {
-	return &forcenew.Disk{Dir: h.Dir.Join(), Member: h.Identity.Member, Engine: h.Engine, Logs: logs}
+	return &forcenew.Disk{Dir: h.Dir.Join(), Member: h.Identity.Member, Engine: h.Engine, Logs: logs, Restored: h.Restored}
+}
+
+// withLogs calls fn with this host's data, before Raft starts. The logs are nil if there are none.
+func (h *Host) withLogs(fn func(*forcenew.Disk) error) error {
+	logs, err := multiraft.OpenLogs(h.logConfig())
+	if err != nil {
+		return h.explain(fmt.Errorf("open raft log: %w", err))
+	}
+	if logs == nil {
+		return fn(h.diskWith(nil))
+	}
+	return errors.Join(fn(h.diskWith(logs)), logs.Close())
 }
 
 // installRecovery carries out a recovery that the surviving members have committed, if there is
@@ -72,41 +86,55 @@ func (h *Host) installRecovery(context.Context) error {
 	if order == nil {
 		return err
 	}
-	logs, err := multiraft.OpenLogs(h.logConfig())
-	if logs == nil {
-		return h.explain(fmt.Errorf("open raft log: %w", cmp.Or(err, multiraft.ErrLogLost)))
-	}
-	if err := errors.Join(h.diskWith(logs).Install(order), logs.Close()); err != nil {
-		return fmt.Errorf("install the recovery: %w", err)
-	}
-	h.Log.Warn("recovered from the loss of members, which can never rejoin", zap.String("lost", forcenew.Names(order.Plan.Lost, ",")))
-	return nil
+	return h.withLogs(func(disk *forcenew.Disk) error {
+		if disk.Logs == nil {
+			return h.explain(fmt.Errorf("open raft log: %w", multiraft.ErrLogLost))
+		}
+		if err := disk.Install(order); err != nil {
+			return fmt.Errorf("install the recovery: %w", err)
+		}
+		if len(order.Plan.Lost) > 0 {
+			h.Log.Warn("recovered from the loss of members, which can never rejoin", zap.String("lost", forcenew.Names(order.Plan.Lost, ",")))
+		}
+		return nil
+	})
 }
 
-// forceNewCluster carries out --force-new-cluster, if it is set.
+// forcedFile exists in the data directory while the member is started with --force-new-cluster.
+const forcedFile = "force-new-cluster.used"
+
+// forceNewCluster carries out --force-new-cluster, if it is set. A flag that was left in the
+// configuration never removes the members that have joined since.
 func (h *Host) forceNewCluster(ctx context.Context) error {
-	if !h.Config.ForceNewCluster {
-		return nil
-	}
-	logs, err := multiraft.OpenLogs(h.logConfig())
+	mark := h.Dir.Join(forcedFile)
+	repeated, err := joining.Exists(mark)
 	switch {
-	case err != nil:
-		err = h.explain(fmt.Errorf("open raft log: %w", err))
-	case logs == nil:
-		h.Log.Info("--force-new-cluster: there is no existing cluster in this data directory")
-	default:
-		disk := h.diskWith(logs)
-		if err = forcenew.Run(ctx, forcenew.Config{Flags: h.Config, Identity: h.Identity, Disk: disk, Logger: h.Log}); err == nil {
-			err = disk.Discard() // the other survivors of an unfinished recovery are removed now
-		}
-		err = errors.Join(err, logs.Close())
+	case err != nil, h.Config.Restarted, !h.Config.ForceNewCluster && !repeated:
+		return err
+	case !h.Config.ForceNewCluster:
+		return errors.Join(os.Remove(mark), diskutil.SyncDir(h.Dir.Join()))
 	}
-	if errors.Is(err, multiraft.ErrUnrecovered) {
-		err = fmt.Errorf("%w: start this member briefly without the flag so that it installs the snapshot, "+
-			"then force the new cluster again", err)
+	err = h.withLogs(func(disk *forcenew.Disk) error {
+		if disk.Logs == nil {
+			h.Log.Info("--force-new-cluster: there is no existing cluster in this data directory")
+			return nil
+		}
+		h.Forced = true
+		return forcenew.Force(ctx, forcenew.Config{Flags: h.Config, Identity: h.Identity, Disk: disk, Logger: h.Log, Repeated: repeated})
+	})
+	if errors.Is(err, forcenew.ErrGrown) {
+		h.Forced = false
+		h.Log.Warn("ignoring --force-new-cluster, because the previous start had it too and the cluster has other members now: "+
+			"remove the setting. To force a new cluster again, delete the file and restart", zap.String("file", mark))
+		_, err := peer.OpenRuns(h.Dir.Join(runsFile)) // the flag has let an outdated directory pass
+		return h.explain(err)
 	}
 	if err != nil {
 		return fmt.Errorf("--force-new-cluster: %w; nothing was changed", err)
 	}
-	return h.Runs.Renew()
+	if err := h.installRecovery(ctx); err != nil {
+		return err
+	}
+	h.Restored = false
+	return errors.Join(h.Runs.Renew(), diskutil.WriteAtomically(mark, nil))
 }

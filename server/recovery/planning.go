@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/feature/admin"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/joining"
@@ -153,18 +155,30 @@ func (n *Node) plan(ctx context.Context, l names) (*forcenew.Plan, []*kvdpb.Surv
 
 func (n *Node) explainSilence(silent *forcenew.UnaccountedError, l names) error {
 	v := n.cluster.Placement.View()
-	advice := fmt.Sprintf("start every surviving member, or if the data is gone for good, use --lost %s,%s",
-		strings.Join(l, ","), forcenew.Names(silent.Members, ","))
+	advice := fmt.Sprintf("start every surviving member, or if the data is gone for good, use --lost %s",
+		strings.Join(append(slices.Clone(l), forcenew.Names(silent.Members, ",")), ","))
 	if slices.ContainsFunc(silent.Members, func(m *kvdpb.Member) bool { return v.Peer(m.Id) == nil }) {
 		advice = "this member's list of members is outdated, so first run the command against another member. Otherwise " + advice
 	}
 	return refuse("cannot recover, because there is %v: %s", silent, advice)
 }
 
-func (n *Node) audit(ctx context.Context, p *forcenew.Plan) {
-	p.Audit(ctx, func(ctx context.Context, host uint64, req *kvdpb.TraceRequest) (*kvdpb.TraceResponse, error) {
+// audit completes a plan. The errors of a survivor that restarts remain retryable.
+func (n *Node) audit(ctx context.Context, p *forcenew.Plan, req *kvdpb.RecoverRequest) error {
+	err := p.Audit(ctx, func(ctx context.Context, host uint64, req *kvdpb.TraceRequest) (*kvdpb.TraceResponse, error) {
 		return callTrace.call(ctx, n, host, req)
-	})
+	}, req.Partial)
+	if code := status.Code(err); err == nil || ctx.Err() != nil || code == codes.Unavailable || code == codes.Canceled {
+		return cmp.Or(ctx.Err(), err)
+	}
+	return refuse("cannot recover, because the surviving replicas cannot be checked: %s", status.Convert(err).Message())
+}
+
+// losesNoMember reports whether a recovery without lost members is due, or was the last one.
+func (n *Node) losesNoMember() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.disk.Restored || n.mu.committed != nil && len(n.mu.committed.Plan.GetLost()) == 0
 }
 
 func checkNeeded(p *forcenew.Plan) error {
@@ -175,13 +189,10 @@ func checkNeeded(p *forcenew.Plan) error {
 		"remove each lost member with kvctl member remove")
 }
 
-// checkConsent fails if the plan gives up a key range or a tenant without the operator's consent.
+// checkConsent fails if the plan has a cost to which the operator has not consented.
 func checkConsent(p *forcenew.Plan, req *kvdpb.RecoverRequest) error {
-	empty := func(r *kvdpb.RecoveredRange) bool { return r.Outcome == kvdpb.RecoveredRange_EMPTY }
-	if !req.AllowEmpty && slices.ContainsFunc(p.Summary.Clusters, func(c *kvdpb.RecoveredCluster) bool {
-		return c.Removed || slices.ContainsFunc(c.Ranges, empty)
-	}) {
-		return refuse("cannot recover, because some data has no replica left: review the plan, and add --allow-empty to continue without that data")
+	if err := admin.CheckConsent(p.Summary, req, "--partial"); err != nil {
+		return refuse("cannot recover, because %v", err)
 	}
 	return nil
 }

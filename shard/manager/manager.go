@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -42,6 +43,8 @@ type Manager struct {
 		records perShard[record]
 		// found holds the replicas that were on disk at startup.
 		found map[replicaID]bool
+		// kept holds the stores that are left out of found for now (see kept.go).
+		kept map[replicaID]*kvdpb.KeptStore
 		// dropped holds the local replicas that [Manager.RetireDropped] has reported.
 		dropped map[replicaID]bool
 	}
@@ -71,6 +74,9 @@ func New(cfg Config) (*Manager, error) {
 	m := assemble(cfg, d)
 	m.workers = shard.NewWorkers(16 * runtime.GOMAXPROCS(0))
 	if m.mu.found, err = d.stores(); err != nil {
+		return nil, err
+	}
+	if err := m.setAsideKept(); err != nil {
 		return nil, err
 	}
 	return m, nil

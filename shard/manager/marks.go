@@ -21,6 +21,7 @@ const Dir = "shards"
 const (
 	markStarted = "started"
 	markRemoved = "removed"
+	markKept    = "kept"
 )
 
 func openDisk(dir string) (*disk, error) {
@@ -44,11 +45,6 @@ func (d *disk) store(shard, replica uint64) string { return StoreDir(d.dir, shar
 // StoreDir is the directory of a replica's store below Config.Dir.
 func StoreDir(dir string, shard, replica uint64) string {
 	return filepath.Join(dir, fmt.Sprintf("%d-%d", shard, replica))
-}
-
-// WasStarted reports whether a replica below Config.Dir was ever started.
-func WasStarted(dir string, shard, replica uint64) (bool, error) {
-	return (&disk{dir: dir}).marked(shard, replica, markStarted)
 }
 
 // Stored calls fn with each replica below Config.Dir that has a store and is not being removed.

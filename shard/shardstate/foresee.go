@@ -48,6 +48,9 @@ func (s *State) Foresee(cmd []byte) (reshapes bool, err error) {
 		if c.GetSplitDone() != nil {
 			maps.DeleteFunc(s.Txns.Records, func(_ string, r *kvdpb.TxnRecord) bool { return SpanOf(pending).Contains(r.Anchor) })
 		}
+		if c.GetAbsorb() != nil {
+			s.AbsorbPartners()
+		}
 		s.Apply(c)
 		return pending != s.Pending || frozen != s.Frozen || absorbing != s.Absorbing, nil
 	}
@@ -83,16 +86,17 @@ func (s *State) foreseeTransactions(x *kvdpb.ShardTransactions) {
 
 // Successor returns the initial local records of a new shard that takes over some or all keys of
 // the shard in store, whose state is s. The new shard has no owner, and no split or merge in
-// progress.
-func (s *State) Successor(store *mvcc.Store, d *kvdpb.Descriptor) (records map[string][]byte, revision int64, err error) {
+// progress. Its last revision is at least atLeast.
+func (s *State) Successor(store *mvcc.Store, d *kvdpb.Descriptor, atLeast int64) (records map[string][]byte, revision int64, err error) {
 	span, revision := SpanOf(d), s.LastRevision
 	if s.Pending != nil && SpanOf(s.Pending).ContainsSpan(span) {
 		revision = s.PendingRevision
 	}
+	revision = max(revision, atLeast)
 	if records, err = RestoredRecords(d, revision); err != nil {
 		return nil, 0, err
 	}
-	if err := SeedLeases(records, store, span); err != nil {
+	if err := cmp.Or(SeedLeases(records, store, span), s.SeedPartners(store, 0, records)); err != nil {
 		return nil, 0, err
 	}
 	if err := SeedRecords(store, span, records); err != nil || !span.Equal(s.Span) {

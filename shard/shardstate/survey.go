@@ -13,16 +13,9 @@ import (
 // Survey summarizes what a stopped replica's store and raft log show about its shard.
 // The recovery from a loss of quorum uses it.
 type Survey struct {
-	// Begun is set if the store holds the shard's replicated state. Otherwise that state must be
-	// read from the raft log.
-	Begun bool
 	// Revision is an upper bound on the replica's last revision once it has applied its whole log.
 	// Compacted is the highest compaction revision.
 	Revision, Compacted int64
-	// Children lists the shards that were split off, according to the store and the log.
-	Children []uint64
-	// Surrendered is set if the shard has given up its keys to its left neighbor.
-	Surrendered bool
 
 	batch command.Batch
 }
@@ -42,12 +35,8 @@ func SurveyStore(store *mvcc.Store) (*Survey, error) {
 	if err := st.Load(record, progress); err != nil {
 		return nil, err
 	}
-	s := &Survey{Begun: st.Desc != nil, Revision: max(st.LastRevision, store.LastRevision()), Compacted: store.CompactRevision()}
-	if st.Pending != nil {
-		s.Children = append(s.Children, st.Pending.Shard)
-	}
+	s := &Survey{Revision: max(st.LastRevision, store.LastRevision()), Compacted: store.CompactRevision()}
 	s.Revision = max(s.Revision, st.Absorbing.GetNewest(), st.Absorbing.GetSeal().GetRevision())
-	s.Surrendered = st.Frozen.GetSurrenderedIn() != 0
 	if err := st.Txns.Load(store); err != nil {
 		return nil, err
 	}
@@ -86,9 +75,5 @@ func (s *Survey) Add(cmd []byte) error {
 	seal := c.GetAbsorbChunk().GetSeal()
 	s.Revision = max(s.Revision, seal.GetRevision())
 	s.Compacted = max(s.Compacted, c.GetCompact().GetRevision(), seal.GetCompactRevision())
-	s.Surrendered = s.Surrendered || c.GetSurrender() != nil
-	if split := c.GetSplit(); split != nil {
-		s.Children = append(s.Children, split.GetChild().GetShard())
-	}
 	return nil
 }

@@ -24,6 +24,8 @@ var (
 type TxnTable struct {
 	Prepared map[string]*kvdpb.Prepared
 	Records  map[string]*kvdpb.TxnRecord
+	// Partners records the shards with which this shard has committed (see package crossshard).
+	Partners *kvdpb.TxnPartners
 }
 
 // PreparedName is the name under which a prepared transaction is stored.
@@ -43,8 +45,12 @@ type localScanner interface {
 
 // Load reads the prepared transactions and the records of transaction outcomes from the store.
 func (x *TxnTable) Load(store localScanner) error {
-	*x = TxnTable{Prepared: map[string]*kvdpb.Prepared{}, Records: map[string]*kvdpb.TxnRecord{}}
-	err := store.ScanLocal(preparedPrefix, func(name, value []byte) error {
+	partners, err := loadPartners(store)
+	if err != nil {
+		return err
+	}
+	*x = TxnTable{Prepared: map[string]*kvdpb.Prepared{}, Records: map[string]*kvdpb.TxnRecord{}, Partners: partners}
+	err = store.ScanLocal(preparedPrefix, func(name, value []byte) error {
 		p := &kvdpb.Prepared{}
 		if err := proto.Unmarshal(value, p); err != nil {
 			return fmt.Errorf("decode prepared transaction: %w", err)

@@ -142,7 +142,7 @@ func TestForceNewClusterKeepsAllDataOfSurvivingMember(t *testing.T) {
 	must(t, "transaction", err)
 
 	// For a single-member cluster, the flag is harmless and optional.
-	for _, args := range [][]string{{"--force-new-cluster"}, nil} {
+	for _, args := range [][]string{nil, {"--force-new-cluster"}} {
 		last.SetArgs(args...)
 		must(t, "restart", last.Kill())
 		must(t, "restart", last.Start())
@@ -164,6 +164,11 @@ func TestForceNewClusterKeepsAllDataOfSurvivingMember(t *testing.T) {
 		grown = append(grown, m)
 		e.settled(t, len(grown))
 	}
+	// The flag is still set, and must not remove the new members.
+	must(t, "kill", errors.Join(last.Kill(), grown[1].Kill(), grown[2].Kill()))
+	must(t, "restart", last.Start())
+	must(t, "restart", last.WaitLog(testcluster.Context(t), "ignoring --force-new-cluster"))
+	must(t, "restart", (&cluster.Cluster{Members: grown[1:]}).StartAll(testcluster.Context(t)))
 	must(t, "kill", last.Kill())
 	alone = testcluster.Client(t, c, grown[1:]...)
 	testcluster.EventuallyWithin(t, time.Minute, func(ctx context.Context) error {

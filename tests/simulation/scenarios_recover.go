@@ -32,13 +32,25 @@ type disaster struct {
 	plans []*kvdpb.RecoveryPlan
 	// recovered is set if the last of them has removed all lost members.
 	recovered bool
+	// damages is set if the disaster also corrupts the replica that the plan would build on.
+	damages bool
+	// shrunk is set if a further member was lost during the recovery.
+	shrunk bool
+	backup bool
+	// users lists the users whose creation was acknowledged, in order.
+	users []string
 }
 
 // recoverFromLoss destroys any subset of 3 to 9 members during writes and shard operations. It
 // interrupts the recovery, and finally starts the lost members again.
-func recoverFromLoss(s *spread) {
-	d := &disaster{spread: s}
+func recoverFromLoss(s *spread) { (&disaster{spread: s, damages: s.rng.IntN(8) == 0}).run() }
+
+// recoverWithDamage is recoverFromLoss with a corrupt replica for every seed.
+func recoverWithDamage(s *spread) { (&disaster{spread: s, damages: true}).run() }
+
+func (d *disaster) run() {
 	d.build()
+	d.changeUsers()
 	for _, w := range d.stores {
 		w.start(d)
 	}
@@ -46,7 +58,16 @@ func recoverFromLoss(s *spread) {
 	close(d.stop)
 	d.working.Wait()
 	d.operating.Wait()
+	var damaged *member
+	if d.damages {
+		damaged = d.damageSource()
+	}
+	for _, w := range d.stores {
+		w.noteSurviving(d, damaged)
+	}
+	stopWatching := d.watchRecovery(damaged)
 	d.recover()
+	stopWatching()
 	if !d.recovered {
 		d.Counts["losses that kept quorum"]++
 	}
@@ -56,10 +77,17 @@ func recoverFromLoss(s *spread) {
 	if d.recovered {
 		d.checkAftermath()
 	}
+	d.checkUsers()
+	if d.backup {
+		d.checkBackup()
+	}
 }
 
 func (d *disaster) build() {
 	d.initialMembers, d.spreadOwners = 3+d.rng.IntN(7), d.rng.IntN(3) > 0
+	if d.damages {
+		d.initialMembers = 5
+	}
 	d.splitKeys = []string{traffic.Key(traffic.Keys / 3), traffic.Key(2 * traffic.Keys / 3)}
 	for range d.initialMembers {
 		d.members = append(d.members, d.newMember())
@@ -69,13 +97,17 @@ func (d *disaster) build() {
 	}
 	d.awaitReady("at the start")
 	d.reconnect((*member).ClientURL, "")
-	if d.initialMembers >= 5 && d.rng.IntN(3) > 0 {
+	if d.initialMembers >= 5 && !d.damages && d.rng.IntN(3) > 0 {
 		d.setReplicas(3)
 	}
 	d.placeOwners()
 	d.stores = []*witness{{}}
 	for i := range d.rng.IntN(3) {
 		d.stores = append(d.stores, &witness{tenant: d.createTenant(fmt.Sprint("t", i))})
+	}
+	d.backup = d.rng.IntN(3) == 0
+	if d.backup {
+		startBackup(d.round)
 	}
 	if d.rng.IntN(2) == 0 {
 		d.openTenants()
@@ -102,10 +134,18 @@ func (d *disaster) destroy() {
 	order := slices.Clone(d.members)
 	d.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 	n := 1 + d.rng.IntN(d.initialMembers-1)
+	if d.damages {
+		n = 3 // no shard keeps its quorum, and each keeps two replicas
+	}
 	d.lost, d.survivors = order[:n:n], order[n:]
 	reshapes := slices.DeleteFunc(slices.Clone(operations), func(o operation) bool {
 		return !slices.Contains([]string{"split", "merge", "move", "rebuild"}, o.name)
 	})
+	reshape := func() {
+		if !d.damages {
+			d.operate(pick(d.rng, reshapes), 0, nil)
+		}
+	}
 	for range 1 + d.rng.IntN(4) {
 		time.Sleep(between(d.rng, 20*time.Millisecond, time.Second))
 		if d.rng.IntN(3) == 0 {
@@ -114,7 +154,7 @@ func (d *disaster) destroy() {
 			link := pick(d.rng, []whole.Link{cut, {Delay: between(d.rng, 5*time.Millisecond, 300*time.Millisecond)}})
 			d.setLinks(m, d.others(m), link, link)
 		}
-		d.operate(pick(d.rng, reshapes), 0, nil)
+		reshape()
 	}
 	if d.rng.IntN(3) > 0 {
 		// The shards lag by different amounts, because their owners are on different members.
@@ -126,7 +166,7 @@ func (d *disaster) destroy() {
 			}
 		}
 		for range d.rng.IntN(3) {
-			d.operate(pick(d.rng, reshapes), 0, nil)
+			reshape()
 			time.Sleep(between(d.rng, 20*time.Millisecond, time.Second))
 		}
 	}
@@ -155,7 +195,7 @@ func (d *disaster) restart(m *member) {
 }
 
 func (d *disaster) request(lost []*member) *kvdpb.RecoverRequest {
-	req := &kvdpb.RecoverRequest{AllowEmpty: true}
+	req := &kvdpb.RecoverRequest{AllowEmpty: true, Partial: kvdpb.PartialChoice_PARTIAL_REWIND}
 	for _, m := range lost {
 		req.Lost = append(req.Lost, m.Name)
 	}
@@ -187,7 +227,7 @@ func (d *disaster) recover() {
 				d.plans, d.recovered = append(d.plans, plan), true
 			} else if status.Code(err) == codes.FailedPrecondition && strings.Contains(err.Error(), "nothing to recover") {
 				return nil
-			} else if strings.Contains(err.Error(), "nothing was changed") {
+			} else if strings.Contains(err.Error(), "nothing was changed") || strings.Contains(err.Error(), ": add --") {
 				d.Fail("the recovery failed: %v", err)
 			}
 			return err
@@ -225,11 +265,11 @@ func (d *disaster) interrupt(via *member) {
 		victim.Await(pick(d.rng, []whole.Event{whole.Synced, whole.Rename}), 1+d.rng.IntN(30), 3*time.Second)
 	}
 	switch fault := d.rng.IntN(4); {
-	case fault == 0 && len(d.survivors) > 1:
+	case fault == 0 && len(d.survivors) > 1 && !d.damages:
 		d.Note("FAULT %s is lost too", victim.Name)
 		victim.PowerOff()
 		d.survivors = slices.DeleteFunc(d.survivors, func(m *member) bool { return m == victim })
-		d.lost = append(d.lost, victim)
+		d.lost, d.shrunk = append(d.lost, victim), true
 		cancel()
 		<-done
 		// The next plan does not repeat the warnings of this one, in case it was committed.

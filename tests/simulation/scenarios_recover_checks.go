@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,12 @@ type witness struct {
 	writes []*witnessed
 	// newest is the highest revision that a client has seen before the recovery.
 	newest int64
+	// surviving holds the keys that an intact survivor has returned before the recovery.
+	surviving map[string]bool
+	// lock is the transaction that has acquired a lock, which is held throughout.
+	lock *witnessed
+	// unbalanced describes a read whose accounts did not add up.
+	unbalanced string
 }
 
 // witnessed is a transaction that creates keys which no other transaction writes.
@@ -49,6 +56,7 @@ func (w *witness) through(d *disaster, m *member, do func(*clientv3.Client) erro
 }
 
 func (w *witness) start(d *disaster) {
+	w.openBank(d)
 	for range 4 {
 		rng, m := d.newRand(), d.anyHost()
 		d.working.Go(func() {
@@ -142,6 +150,8 @@ func (w *witness) check(d *disaster) {
 		return
 	}
 	stored := w.checkWrites(d)
+	w.checkBank(d, stored)
+	w.checkLock(d, stored)
 	w.eventually(d, "writing to every shard", func(ctx context.Context, cli *clientv3.Client) error {
 		puts := []clientv3.Op{clientv3.OpPut("a", "new"), clientv3.OpPut("z", "new")}
 		for i := range traffic.Keys {
@@ -167,8 +177,8 @@ func (w *witness) check(d *disaster) {
 	w.checkLeases(d, stored)
 }
 
-// checkWrites checks that every acknowledged write is present or covered by a warning, and that the
-// plan reports the partial transactions.
+// checkWrites checks that every acknowledged write is present or covered by the plan, that
+// nothing is lost that an intact survivor had, and that no transaction is partial.
 func (w *witness) checkWrites(d *disaster) map[string]*mvccpb.KeyValue {
 	if w.removed(d) {
 		return nil
@@ -185,8 +195,12 @@ func (w *witness) checkWrites(d *disaster) map[string]*mvccpb.KeyValue {
 				missing = append(missing, key)
 			}
 		}
+		reverted := slices.ContainsFunc(t.keys, func(key string) bool { return w.reverted(d, key) })
 		for _, key := range missing {
-			if t.revision != 0 && !w.warns(d, key, func(r *kvdpb.RecoveredRange) bool {
+			if w.surviving[key] && !t.leased && !reverted && !d.shrunk {
+				d.Fail("%q has lost the key %s, which an intact survivor had: %v", w.name(), key, w.plans(d))
+			}
+			if t.revision != 0 && !reverted && !w.warns(d, key, func(r *kvdpb.RecoveredRange) bool {
 				return r.Outcome == kvdpb.RecoveredRange_STALE && t.revision > r.Revision || r.UndecidedFrom != 0 && t.revision >= r.UndecidedFrom
 			}) {
 				d.Fail("%q has lost the key %s of revision %d without a warning: %v", w.name(), key, t.revision, w.plans(d))
@@ -195,17 +209,21 @@ func (w *witness) checkWrites(d *disaster) map[string]*mvccpb.KeyValue {
 		if len(missing) > 0 && t.revision != 0 {
 			d.Counts["lost writes with a warning"]++
 		}
-		if len(missing) == 0 || revision == 0 {
-			continue
+		if reverted {
+			d.Counts["reverted transactions"]++
 		}
-		d.Counts["partial transactions"]++
-		if !slices.ContainsFunc(w.plans(d), func(c *kvdpb.RecoveredCluster) bool {
-			return (c.PartialCount > 0 || revision <= c.UncheckedRevision) && c.UndoRevision < revision
-		}) {
-			d.Fail("%q lacks the keys %v of the transaction at revision %d, and no plan says so: %v", w.name(), missing, revision, w.plans(d))
+		if len(missing) > 0 && revision != 0 {
+			d.Fail("%q serves half a transaction: revision %d lacks the keys %v: %v", w.name(), revision, missing, w.plans(d))
 		}
 	}
 	return stored
+}
+
+// reverted reports whether a plan lists the key as reverted.
+func (w *witness) reverted(d *disaster, key string) bool {
+	return slices.ContainsFunc(w.plans(d), func(c *kvdpb.RecoveredCluster) bool {
+		return slices.ContainsFunc(c.Reverted.GetKeys(), func(k []byte) bool { return bytes.Equal(k, keyspace.User([]byte(key))) })
+	})
 }
 
 // checkLeases checks that each lease that still has keys exists, and takes its keys with it.

@@ -75,26 +75,29 @@ func restoreSnapshot(r *round) {
 // restoreBackup restores the continuous backup at the given revision to a new cluster, and checks
 // its contents.
 func (r *round) restoreBackup(revision int64) {
-	r.checkRestore("backup", revision, func(file string) error {
-		ctx := context.Background()
-		at, err := backuptarget.Parse(backupTarget)
-		if err != nil {
-			return err
-		}
-		files, err := store.Open(ctx, at)
-		if err != nil {
-			return err
-		}
-		lines, err := archive.Timelines(ctx, files)
-		if err != nil {
-			return err
-		}
-		wanted, err := archive.Resolve(ctx, archive.Place{Store: files}, lines, archive.Point{Revision: revision})
-		if err == nil {
-			_, err = archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: file})
-		}
+	r.checkRestore("backup", revision, func(file string) error { return writeBackup(file, revision) })
+}
+
+// writeBackup writes the continuous backup at the given revision to a snapshot file.
+func writeBackup(file string, revision int64) error {
+	ctx := context.Background()
+	at, err := backuptarget.Parse(backupTarget)
+	if err != nil {
 		return err
-	})
+	}
+	files, err := store.Open(ctx, at)
+	if err != nil {
+		return err
+	}
+	lines, err := archive.Timelines(ctx, files)
+	if err != nil {
+		return err
+	}
+	wanted, err := archive.Resolve(ctx, archive.Place{Store: files}, lines, archive.Point{Revision: revision})
+	if err == nil {
+		_, err = archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: file})
+	}
+	return err
 }
 
 // checkRestore starts a new cluster from a snapshot file, which the given function creates. The new

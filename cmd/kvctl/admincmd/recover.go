@@ -38,15 +38,21 @@ const (
 const help = `Restores quorum after members were permanently lost. Every shard, the cluster state and every tenant
 continues from its best surviving replica. Shards that have kept their quorum keep their writes.
 
+Omit --lost if all members were restored from volume snapshots and have the file recovery.signal.
+
 All other members must be running, with this release or a newer one. The lost members must not
 respond, and can never rejoin. The command shows its plan first: which key ranges are intact, may lack
-writes, or have no replica left. While it runs, all members and tenants stop serving for a few seconds.
+writes, or have no replica left. While it runs, all members and tenants stop serving.
+
+If only a part of a transaction has survived, that part is reverted before clients are served, and the
+plan lists its keys. If that cannot be done exactly, the command changes nothing unless you add --partial.
 
 The command can be interrupted and repeated. It requires the root role if authentication is enabled.
 With -w json, the output is the RecoveryPlan message of kvd's API. See docs/recovery.md.`
 
 type recovery struct {
 	request     kvdpb.RecoverRequest
+	partial     string
 	dryRun, yes bool
 }
 
@@ -54,7 +60,7 @@ type recovery struct {
 func NewRecoverCommand(global *command.GlobalFlags) *cobra.Command {
 	r := &recovery{}
 	cmd := &cobra.Command{
-		Use:   "recover --lost NAME,...",
+		Use:   "recover [--lost NAME,...]",
 		Short: "Restores quorum after members were permanently lost, after showing a plan",
 		Long:  help,
 		Example: `  kvctl recover --lost m2,m5 --dry-run
@@ -68,13 +74,20 @@ func NewRecoverCommand(global *command.GlobalFlags) *cobra.Command {
 	flags.BoolVar(&r.dryRun, "dry-run", false, "show the plan and change nothing")
 	flags.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
 	flags.BoolVar(&r.request.AllowEmpty, "allow-empty", false, "continue without the key ranges and tenants that have no replica left")
+	flags.BoolVar(&r.request.AllowCorrupt, "allow-corrupt", false, "rebuild a key range from a corrupt replica if no intact one is left")
+	flags.StringVar(&r.partial, "partial", "refuse", "what to do if partial transactions cannot be reverted exactly: "+
+		"refuse, rewind (revert all writes after the last whole revision) or keep (serve the data as it is)")
 	return cmd
 }
 
 func (r *recovery) run(cmd *cobra.Command, global *command.GlobalFlags) error {
 	terminal, _ := cmd.InOrStdin().(*os.File)
+	choice, valid := kvdpb.PartialChoice_value["PARTIAL_"+strings.ToUpper(r.partial)]
+	r.request.Partial = kvdpb.PartialChoice(choice)
 	switch {
-	case len(r.request.Lost) == 0 || slices.Contains(r.request.Lost, ""):
+	case !valid:
+		return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("--partial must be refuse, rewind or keep"))
+	case slices.Contains(r.request.Lost, ""):
 		return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("--lost needs the names of the lost members, separated by commas"))
 	case !slices.Contains([]string{"simple", "table", "json"}, global.OutputFormat):
 		return cli.WithExitCode(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
@@ -134,6 +147,7 @@ func (r *recovery) recover(cmd *cobra.Command, global *command.GlobalFlags, clie
 	plan := planned.Plan
 	shown := describePlan(plan)
 	fmt.Fprint(text, shown)
+	refusal := admin.CheckConsent(plan, &r.request, "--partial")
 	switch begun := planned.Phase != kvdpb.RecoverResponse_PLANNED; {
 	case r.dryRun && planned.Phase == kvdpb.RecoverResponse_DONE:
 		fmt.Fprintln(text, "\nThis recovery is complete.")
@@ -141,8 +155,8 @@ func (r *recovery) recover(cmd *cobra.Command, global *command.GlobalFlags, clie
 		fmt.Fprintln(text, "\nThis recovery is in progress. Run the command without --dry-run to wait for it.")
 	case r.dryRun:
 		fmt.Fprintln(text, "\nThis was a dry run. Nothing was changed.")
-	case !begun && !r.request.AllowEmpty && givesUpData(plan):
-		return errors.New("some data has no replica left, and nothing was changed: add --allow-empty to continue without that data")
+	case !begun && refusal != nil:
+		return fmt.Errorf("nothing was changed, because %s", output.OneLine(refusal.Error()))
 	case !begun && !r.yes && !confirm(cmd, text):
 		return errors.New("not confirmed: nothing was changed")
 	default:

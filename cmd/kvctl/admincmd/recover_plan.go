@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,10 +22,6 @@ func isEmpty(r *kvdpb.RecoveredRange) bool { return r.Outcome == kvdpb.Recovered
 
 func mayLackWrites(r *kvdpb.RecoveredRange) bool { return r.Outcome != kvdpb.RecoveredRange_INTACT }
 
-func givesUpData(p *kvdpb.RecoveryPlan) bool {
-	return slices.ContainsFunc(p.Clusters, func(c *kvdpb.RecoveredCluster) bool { return c.Removed || slices.ContainsFunc(c.Ranges, isEmpty) })
-}
-
 func names(members []*kvdpb.Member) string {
 	var all []string
 	for _, m := range members {
@@ -37,7 +34,7 @@ func names(members []*kvdpb.Member) string {
 // plans with the same consequences have the same text.
 func describePlan(p *kvdpb.RecoveryPlan) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Lost members:       %s\nSurviving members:  %s\n", names(p.Lost), names(p.Survivors))
+	fmt.Fprintf(&b, "Lost members:       %s\nSurviving members:  %s\n", cmp.Or(names(p.Lost), "none"), names(p.Survivors))
 	var intact int
 	for _, c := range p.Clusters {
 		tenant := output.FormatKey([]byte(c.Tenant))
@@ -60,6 +57,13 @@ func describePlan(p *kvdpb.RecoveryPlan) string {
 	return b.String()
 }
 
+func survivor(p *kvdpb.RecoveryPlan, id uint64) string {
+	if i := slices.IndexFunc(p.Survivors, func(m *kvdpb.Member) bool { return m.Id == id }); i >= 0 {
+		return names(p.Survivors[i : i+1])
+	}
+	return "-"
+}
+
 func backupOf(c *kvdpb.RecoveredCluster) string {
 	if c.BackupTarget == "" {
 		return "BACKUP-URL"
@@ -72,13 +76,16 @@ func describeCluster(b *strings.Builder, p *kvdpb.RecoveryPlan, c *kvdpb.Recover
 	table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "FROM\tTO\tREBUILT ON\tDATA")
 	for _, r := range c.Ranges {
-		source := "-"
-		if i := slices.IndexFunc(p.Survivors, func(m *kvdpb.Member) bool { return m.Id == r.Source }); i >= 0 {
-			source = names(p.Survivors[i : i+1])
-		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", bound(r.Start, "start"), bound(r.End, "end"), source, describeData(r))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", bound(r.Start, "start"), bound(r.End, "end"), survivor(p, r.Source), describeData(r))
 	}
 	_ = table.Flush() // a strings.Builder does not fail
+	for _, r := range c.Ranges {
+		for _, x := range r.Corrupt {
+			use := map[bool]string{false: "is not used", true: "is the best one left, so some keys may be unreadable or wrong"}[x.Used]
+			fmt.Fprintf(b, "\nThe replica of the range from %s on %s is corrupt, and %s: %s\n",
+				bound(r.Start, "start"), survivor(p, x.Host), use, output.OneLine(x.Problem))
+		}
+	}
 	kvctl := "kvctl"
 	if c.Tenant != "" {
 		kvctl += " --tenant " + output.ShellWord(c.Tenant)
@@ -93,7 +100,7 @@ func describeCluster(b *strings.Builder, p *kvdpb.RecoveryPlan, c *kvdpb.Recover
 	if slices.ContainsFunc(c.Ranges, mayLackWrites) {
 		b.WriteString("\nIf keys survive but their lease does not, the lease is granted again with a TTL of 60 seconds.\n")
 	}
-	describePartial(b, c, kvctl)
+	describePartial(b, c)
 	var prefixes []string
 	for _, r := range c.Ranges {
 		if prefix, ok := commonPrefix(r); ok && isEmpty(r) && !slices.Contains(prefixes, prefix) {
@@ -122,14 +129,10 @@ func describeData(r *kvdpb.RecoveredRange) string {
 	return "intact"
 }
 
-func describePartial(b *strings.Builder, c *kvdpb.RecoveredCluster, kvctl string) {
-	if c.AuditError != "" {
-		fmt.Fprintf(b, "\nCannot check for partial transactions, so check your application's data: %s\n", output.OneLine(c.AuditError))
+func describePartial(b *strings.Builder, c *kvdpb.RecoveredCluster) {
+	if c.PartialCount > 0 {
+		fmt.Fprintf(b, "\nCross-shard commits that survive only in part: %d\n", c.PartialCount)
 	}
-	if c.PartialCount == 0 && c.UncheckedRevision == 0 {
-		return
-	}
-	fmt.Fprintf(b, "\nCross-shard commits that are known to survive only in part: %d\n", c.PartialCount)
 	for _, t := range c.Partial {
 		revisions := fmt.Sprint("revision ", t.FirstRevision)
 		if t.LastRevision != t.FirstRevision {
@@ -146,12 +149,24 @@ func describePartial(b *strings.Builder, c *kvdpb.RecoveredCluster, kvctl string
 	if more := c.PartialCount - uint64(len(c.Partial)); more > 0 {
 		fmt.Fprintf(b, "  and %d more\n", more)
 	}
-	if c.UncheckedRevision != 0 {
-		fmt.Fprintf(b, "Commits from revision %d to %d cannot be checked, because the Raft logs no longer have them.\n",
-			c.UndoRevision+1, c.UncheckedRevision)
+	if c.Inexact == "" {
+		listKeys(b, "Their keys get their earlier values back before clients are served", c.Reverted)
+		return
 	}
-	fmt.Fprintf(b, "If your application cannot tolerate partial commits, review this plan after the recovery. It reverts all later\n"+
-		"writes too, so stop the clients first:\n  %s undo '' --prefix --to-rev %d --dry-run\n", kvctl, c.UndoRevision)
+	fmt.Fprintf(b, "\nPartial transactions cannot be reverted exactly, because %s.\n", output.OneLine(c.Inexact))
+	if c.Choice != kvdpb.PartialChoice_PARTIAL_REWIND {
+		b.WriteString("--partial=keep serves the data as it is. Clients may then read a part of a transaction.\n")
+	}
+	if c.Rewind != nil {
+		fmt.Fprintf(b, "--partial=rewind returns to revision %d, at which all transactions are whole.\n", c.UndoRevision)
+		listKeys(b, "It reverts all later writes, also in intact ranges. Keys", c.Rewind)
+	}
+}
+
+func listKeys(b *strings.Builder, title string, r *kvdpb.Revert) {
+	if r.GetCount() > 0 {
+		fmt.Fprintf(b, "%s: %d\n%s", title, r.Count, output.RevertedKeys(r))
+	}
 }
 
 // bound formats an encoded key that bounds a range. open names the start or end of the key space.
@@ -174,13 +189,25 @@ func commonPrefix(r *kvdpb.RecoveredRange) (prefix string, ok bool) {
 }
 
 func describeResult(p *kvdpb.RecoveryPlan, cluster textutil.CommandTarget) string {
+	lost := cmp.Or(names(p.Lost), "recent writes")
 	if p.Clusters[0].AbandonsStandby {
-		return fmt.Sprintf("\nRecovered from the loss of %s.\n%s", names(p.Lost), standbyWarning)
+		return fmt.Sprintf("\nRecovered from the loss of %s.\n%s", lost, standbyWarning)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "\nRecovered from the loss of %s. All shards serve again.\n", names(p.Lost))
+	fmt.Fprintf(&b, "\nRecovered from the loss of %s. All shards serve again.\n", lost)
 	if revision := p.Clusters[0].Revision; revision != 0 {
 		fmt.Fprintf(&b, "The cluster continues at revision %d and is compacted there, so watchers list their keys again.\n", revision)
+	}
+	for _, c := range p.Clusters {
+		of := "the cluster"
+		if c.Tenant != "" {
+			of = "tenant " + output.FormatKey([]byte(c.Tenant))
+		}
+		if n := c.Reverted.GetCount(); n > 0 {
+			fmt.Fprintf(&b, "Keys of %s that were reverted, as listed above: %d. kvctl history shows their other values.\n", of, n)
+		} else if c.Choice == kvdpb.PartialChoice_PARTIAL_KEEP {
+			fmt.Fprintf(&b, "Transactions of %s after revision %d may be partial. Check your application's data.\n", of, c.UndoRevision)
+		}
 	}
 	fmt.Fprintf(&b, "Rebuilt shards have one replica until they are copied. Follow that with %s, and replace the lost members.\n",
 		cluster.Command("status"))

@@ -1,7 +1,6 @@
 package forcenew
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/replication"
@@ -15,20 +14,16 @@ type replica struct {
 	member, host uint64
 	// hasData is false for a replica that has not received the group's initial data.
 	hasData bool
+	// restored is ClusterSurvey.Restored. Such a replica does not count toward a quorum.
+	restored bool
 }
 
-// termAt returns the term of the entry at an index from the replica's commit index on.
-func (r *replica) termAt(index uint64) (term uint64) {
-	for first, t := range r.Terms {
-		if first <= index {
-			term = max(term, t)
-		}
-	}
-	return term
+func (r *replica) log() replication.Log {
+	return replication.Log{Last: r.Last, Commit: r.Commit, Terms: r.Terms, Corrupt: r.Problem != ""}
 }
 
 // runs reports whether the replica can take part in Raft.
-func (r *replica) runs() bool { return r.Problem == "" && r.Last > 0 }
+func (r *replica) runs() bool { return r.Problem == "" && r.Last > 0 && !r.restored }
 
 // group is what is left of a Raft group.
 type group struct {
@@ -41,30 +36,18 @@ type group struct {
 	quorum bool
 }
 
-// newGroup chooses the best replica as a Raft election would: by the term and then the index of its
-// last entry. Without a quorum, that alone could choose a log that contradicts a committed entry,
-// so such logs are excluded first. A replica with a problem is the last resort.
 func newGroup(replicas []*replica) *group {
 	g := &group{replicas: replicas}
 	candidates := slices.DeleteFunc(slices.Clone(replicas), func(r *replica) bool { return !r.hasData })
 	if len(candidates) == 0 {
 		return g
 	}
-	surest := slices.MaxFunc(candidates, func(a, b *replica) int { return cmp.Compare(a.Commit, b.Commit) })
-	healthy := slices.DeleteFunc(slices.Clone(candidates), func(r *replica) bool { return r.Problem != "" })
-	g.best, g.commit = surest, surest.Commit
-	if len(healthy) == 0 {
-		return g
+	g.best = replication.Best(candidates, (*replica).log)
+	for _, r := range candidates {
+		g.commit = max(g.commit, r.Commit)
 	}
-	surest = slices.MaxFunc(healthy, func(a, b *replica) int { return cmp.Compare(a.Commit, b.Commit) })
-	healthy = slices.DeleteFunc(healthy, func(r *replica) bool {
-		return r.Last < surest.Commit || r.termAt(surest.Commit) != surest.termAt(surest.Commit)
-	})
-	g.best = slices.MaxFunc(healthy, func(a, b *replica) int {
-		return cmp.Or(cmp.Compare(a.termAt(a.Last), b.termAt(b.Last)), cmp.Compare(a.Last, b.Last))
-	})
 	// A membership change that is not known to be committed may or may not have taken effect.
-	g.quorum = g.majority(g.best.Voters) && g.majority(g.best.CommittedVoters)
+	g.quorum = g.best.Problem == "" && g.majority(g.best.Voters) && g.majority(g.best.CommittedVoters)
 	return g
 }
 

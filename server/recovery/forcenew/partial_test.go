@@ -10,7 +10,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/crossshard"
-	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
 var txnID = []byte("t")
@@ -29,23 +28,31 @@ func decision(t *testing.T, revision int64) []byte {
 	return step(t, &kvdpb.ShardTransactions{Decisions: []*kvdpb.TxnDecision{{Txn: txnID, Revision: revision}}})
 }
 
-func logOf(commands ...[]byte) commandSource {
-	return func(fn func([]byte) error) error {
-		for _, cmd := range commands {
-			if err := fn(cmd); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
+// end is a replica at the end of its log. Its store is at revision 2.
+type end struct {
+	start string
+	log   [][]byte
 }
 
-// audit examines two shards that meet at the key "m". Their stores are at revision 2.
-func audit(t *testing.T, left, right [][]byte) partialTxns {
-	var a txnAudit
-	require.NoError(t, a.addShard([]byte("m"), &shardstate.State{LastRevision: 2}, logOf(right...), logOf(right...), false))
-	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(left...), logOf(left...), false))
-	return a.result()
+// audit returns the first revisions of the partial commits in some replicas.
+func audit(t *testing.T, ends ...end) (partial []int64) {
+	txns, survivors := traces{}, crossshard.Survivors{}
+	for _, e := range ends {
+		r := crossshard.Remains{Start: []byte(e.start), Revision: 2, Prepared: map[string]bool{}}
+		for _, cmd := range e.log {
+			c, revision, err := txns.noteCommand(cmd)
+			require.NoError(t, err)
+			r.Revision = max(r.Revision, revision)
+			if steps := c.GetTransactions(); len(steps.GetPrepares())+len(steps.GetDecisions()) > 0 {
+				r.Prepared[string(txnID)] = len(steps.Prepares) > 0
+			}
+		}
+		survivors = append(survivors, r)
+	}
+	for _, p := range survivors.Audit(txns.committed(survivors)).Partial {
+		partial = append(partial, p.FirstRevision)
+	}
+	return partial
 }
 
 // anchorLogs returns the Raft logs of the two shards of a cross-shard transaction that commits at
@@ -75,17 +82,17 @@ func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 		// i log entries and the right shard has j.
 		partial []string
 	}{
-		"parallel commit":     {stagedLog("a", plain, nil), stagedLog("m", plain, nil), []string{"..xx", "...x", "x...", "xx.."}},
-		"packed participants": {stagedLog("a", nil, packedList()), stagedLog("m", nil, packedList()), []string{"..xx", "...x", "x...", "xx.."}},
-		"anchor commit":       {participant, anchor, []string{".xx", "..x", "x.."}},
+		"parallel commit":     {stagedLog("a", plain, nil), stagedLog("m", plain, nil), []string{"..xx", "....", "x...", "x..."}},
+		"packed participants": {stagedLog("a", nil, packedList()), stagedLog("m", nil, packedList()), []string{"..xx", "....", "x...", "x..."}},
+		"anchor commit":       {participant, anchor, []string{".xx", "...", "x.."}},
 	} {
 		for i, row := range x.partial {
 			for j, mark := range row {
-				var want partialTxns
+				var want []int64
 				if mark == 'x' {
-					want = partialTxns{count: 1, first: 9, lastComplete: 8}
+					want = []int64{9}
 				}
-				require.Equal(t, want, audit(t, x.left[:i], x.right[:j]), "%s after %d left and %d right entries", name, i, j)
+				require.Equal(t, want, audit(t, end{"", x.left[:i]}, end{"m", x.right[:j]}), "%s after %d left and %d right entries", name, i, j)
 			}
 		}
 	}
@@ -95,21 +102,10 @@ func packedList() []byte {
 	return crossshard.AppendParticipant(crossshard.AppendParticipant(nil, crossshard.Participant{Key: []byte("a")}), crossshard.Participant{Key: []byte("m")})
 }
 
-func TestStoredRecordWithPackedParticipantsRevealsPartlyCommittedTxn(t *testing.T) {
-	var a txnAudit
-	committed := &shardstate.State{LastRevision: 10}
-	committed.Txns.Records = map[string]*kvdpb.TxnRecord{
-		string(txnID): {Txn: txnID, Anchor: []byte("m"), Revision: 10, PackedParticipants: packedList()},
-	}
-	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(), logOf(), false))
-	require.NoError(t, a.addShard([]byte("m"), committed, logOf(), logOf(), true))
-	require.Equal(t, 1, a.result().count)
-}
-
 func TestAbortedTxnIsNotReportedAsPartlyCommitted(t *testing.T) {
 	participant, anchor := anchorLogs(t)
-	require.Zero(t, audit(t, [][]byte{participant[0], decision(t, 0)}, anchor[:1]))
-	require.Zero(t, audit(t, nil, [][]byte{abortRecord(t), anchor[0]}))
+	require.Zero(t, audit(t, end{"", [][]byte{participant[0], decision(t, 0)}}, end{"m", anchor[:1]}))
+	require.Zero(t, audit(t, end{}, end{"m", [][]byte{abortRecord(t), anchor[0]}}))
 }
 
 func abortRecord(t *testing.T) []byte {
@@ -124,7 +120,7 @@ func TestLateInquiryDoesNotHidePartlyCommittedGroup(t *testing.T) {
 			participants = append(participants, &kvdpb.KeySpan{Start: []byte{byte(i)}})
 		}
 		for entries := range 5 {
-			var a txnAudit
+			var ends []end
 			for i, p := range participants {
 				log := [][]byte{step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
 					Txn: txnID, Anchor: p.Start, Participants: participants,
@@ -133,21 +129,13 @@ func TestLateInquiryDoesNotHidePartlyCommittedGroup(t *testing.T) {
 				if i == 0 {
 					log = log[:entries]
 				}
-				require.NoError(t, a.addShard(p.Start, &shardstate.State{LastRevision: 2}, logOf(log...), logOf(log...), false))
+				ends = append(ends, end{string(p.Start), log})
 			}
-			var want partialTxns
-			if shards > 1 && entries < 2 {
-				want = partialTxns{count: 1, first: 9, lastComplete: 8}
+			var want []int64
+			if shards > 1 && entries == 0 {
+				want = []int64{9}
 			}
-			require.Equal(t, want, a.result(), "%d shards, %d entries in the first", shards, entries)
+			require.Equal(t, want, audit(t, ends...), "%d shards, %d entries in the first", shards, entries)
 		}
 	}
-}
-
-func TestSuggestedRollbackRevisionIsLowerIfRaftLogWasTruncated(t *testing.T) {
-	_, anchor := anchorLogs(t)
-	var a txnAudit
-	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(), logOf(), false))
-	require.NoError(t, a.addShard([]byte("m"), &shardstate.State{LastRevision: 9}, logOf(anchor...), logOf(), true))
-	require.Equal(t, partialTxns{count: 1, first: 9, lastComplete: 2}, a.result())
 }

@@ -1,31 +1,43 @@
 package forcenew
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"maps"
+	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/feature/tenant/groups"
 	"github.com/kvd-io/kvd/internal/textutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
-// skippedRevisions is added to the revision if the placement group has lost its quorum. The lost
-// sequencer may have reserved revisions that no survivor knows of, but not this many. It is the
-// number that etcd recommends for a restore.
-const skippedRevisions = 1_000_000_000
-
-// Plan is the recovery of the host cluster and its tenants. It is a pure function of the surveys.
+// Plan is the recovery of the host cluster and its tenants.
 type Plan struct {
 	// Summary is the part of the plan that the operator sees.
 	Summary  *kvdpb.RecoveryPlan
 	clusters []*clusterPlan
+	inputs
+	// skipped names the tenants that a forced recovery leaves as they are.
+	skipped []string
+}
+
+// inputs determines a plan.
+type inputs struct {
+	surveys []*kvdpb.SurveyResponse
+	isLost  func(*kvdpb.Member) bool
+	// bump is clusterstate.Recovery.Bump.
+	bump func(reserved int64) int64
+	// forced means that the data may be a copy of a cluster that has continued elsewhere. Each
+	// cluster then gets a new incarnation ID and a raised revision, even if nothing seems lost.
+	forced bool
 }
 
 // survivor is a host's member of one cluster.
@@ -43,10 +55,24 @@ type clusterPlan struct {
 	leader    *survivor
 	old       *kvdpb.PlacementState
 	described map[uint64]*kvdpb.Descriptor
-	groups    map[uint64]*group
-	pieces    []*piece
-	next      *kvdpb.PlacementState
-	summary   *kvdpb.RecoveredCluster
+	// lost lists the IDs of the other members.
+	lost []uint64
+	// record is a tenant's new record. The host cluster has all of them in tenants, and those to
+	// delete in drop.
+	record        *kvdpb.Tenant
+	tenants, drop []*kvdpb.Tenant
+	groups        map[uint64]*group
+	pieces        []*piece
+	summary       *kvdpb.RecoveredCluster
+	// audited is set once all undecided commits have their decisions. reverted lists the revisions
+	// whose changes are reverted.
+	audited  bool
+	reverted []*kvdpb.RevisionSpan
+	// unreadable is set if the audit has failed to read a replica, so that all must be verified.
+	unreadable bool
+	// next is the new cluster state, which continues after revision unless that is 0.
+	next     *kvdpb.PlacementState
+	revision int64
 }
 
 // UnaccountedError lists the members that have neither responded nor been declared lost.
@@ -69,10 +95,15 @@ func Names(members []*kvdpb.Member, separator string) string {
 
 func peersOf(s *kvdpb.PlacementState) []*kvdpb.Member { return slices.Concat(s.Members, s.Departing) }
 
-// NewPlan plans the recovery from the loss of some hosts, given the surveys of all other hosts.
+// NewPlan plans the recovery from the loss of some hosts, given the surveys of all other hosts. The
+// plan must be completed with [Plan.Audit] before it is carried out.
 func NewPlan(surveys []*kvdpb.SurveyResponse, isLost func(*kvdpb.Member) bool) (*Plan, error) {
+	return inputs{surveys: surveys, isLost: isLost, bump: backup.BumpFor}.plan()
+}
+
+func (in inputs) plan() (*Plan, error) {
 	found := map[uint32][]*survivor{}
-	for _, s := range surveys {
+	for _, s := range in.surveys {
 		for _, c := range s.Clusters {
 			found[c.Number] = append(found[c.Number], &survivor{c, s.Member})
 		}
@@ -81,14 +112,14 @@ func NewPlan(surveys []*kvdpb.SurveyResponse, isLost func(*kvdpb.Member) bool) (
 	if hosts == nil {
 		return nil, errors.New("no surviving member has received the cluster's state: restore a snapshot or a backup")
 	}
-	p := &Plan{Summary: &kvdpb.RecoveryPlan{}, clusters: []*clusterPlan{hosts}}
+	p := &Plan{Summary: &kvdpb.RecoveryPlan{}, clusters: []*clusterPlan{hosts}, inputs: in}
 	var silent []*kvdpb.Member
 	for _, m := range peersOf(hosts.old) {
 		brief := &kvdpb.Member{Id: m.Id, Name: m.Name, PeerUrls: m.PeerUrls}
 		switch {
 		case hosts.members[m.Id] != nil:
 			p.Summary.Survivors = append(p.Summary.Survivors, brief)
-		case isLost(m):
+		case in.isLost(m):
 			p.Summary.Lost = append(p.Summary.Lost, brief)
 		default:
 			silent = append(silent, brief)
@@ -97,25 +128,22 @@ func NewPlan(surveys []*kvdpb.SurveyResponse, isLost func(*kvdpb.Member) bool) (
 	if len(silent) > 0 {
 		return nil, &UnaccountedError{silent}
 	}
-	p.Summary.Clusters = append(p.Summary.Clusters, hosts.summary)
-	var records, drop []*kvdpb.Tenant
-	for _, t := range hosts.old.Tenants {
-		next, removed, err := p.addTenant(t, hosts, found[t.Number])
-		if err != nil {
-			return nil, fmt.Errorf("tenant %s: %w", t.Name, err)
-		}
-		records = append(records, next)
-		if removed {
-			drop = append(drop, next)
+	for _, m := range p.Summary.Survivors {
+		if hosts.members[m.Id].Restored != hosts.leader.Restored {
+			return nil, fmt.Errorf("only some members have the file %s: create it in all data directories, and restart those members", RestoredFile)
 		}
 	}
-	return p, hosts.rebuild(records, drop)
+	p.Summary.Clusters = append(p.Summary.Clusters, hosts.summary)
+	for _, t := range hosts.old.Tenants {
+		p.addTenant(t, hosts, found[t.Number])
+	}
+	return p, p.rebuild()
 }
 
-// addTenant plans the recovery of a tenant, if it has lost a member, and returns its new record.
-func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor) (next *kvdpb.Tenant, removed bool, err error) {
-	next = clusterstate.NextVersion(t)
-	affected := false
+// addTenant plans the recovery of a tenant, if it has lost a member, and gives hosts its new record.
+func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor) {
+	next := clusterstate.NextVersion(t)
+	affected := p.forced || hosts.leader.Restored
 	for _, tenantMember := range clusterstate.TenantMembers(next) {
 		if hosts.members[tenantMember.Host] == nil {
 			tenantMember.State, affected = kvdpb.Seat_GONE, true
@@ -127,36 +155,30 @@ func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor)
 	}))
 	switch {
 	case !affected && (c == nil || len(c.members) == len(peersOf(c.old))):
-		return t, false, nil
-	case t.State == kvdpb.Tenant_RESTORING:
-		return next, false, nil // the tenants' scheduler cancels the restore
+		next = t
+	case t.State == kvdpb.Tenant_RESTORING: // the tenants' scheduler cancels the restore
+	case p.forced && (c == nil || c.count(kvdpb.RecoveredRange_EMPTY) > 0):
+		next, p.skipped = t, append(p.skipped, t.Name)
 	case c == nil:
 		p.Summary.Clusters = append(p.Summary.Clusters, &kvdpb.RecoveredCluster{Tenant: t.Name, Removed: true})
-		return next, true, nil
-	}
-	c.summary.Tenant = t.Name
-	p.clusters, p.Summary.Clusters = append(p.clusters, c), append(p.Summary.Clusters, c.summary)
-	if err := c.rebuild(nil, nil); err != nil {
-		return nil, false, err
-	}
-	for member, tenantMember := range clusterstate.TenantMembers(next) {
-		is := func(m *kvdpb.Member) bool { return m.Id == member }
-		switch {
-		case c.members[member] == nil && (tenantMember.Replica != 0 || slices.ContainsFunc(peersOf(c.old), is)):
-			tenantMember.State = kvdpb.Seat_GONE
-			c.next.Removed = append(c.next.Removed, member)
-		case slices.ContainsFunc(c.old.Departing, is) && slices.ContainsFunc(c.next.Members, is):
-			tenantMember.State = kvdpb.Seat_SEATED
+		hosts.drop = append(hosts.drop, next)
+	default:
+		c.summary.Tenant, c.record = t.Name, next
+		p.clusters, p.Summary.Clusters = append(p.clusters, c), append(p.Summary.Clusters, c.summary)
+		for member, tenantMember := range clusterstate.TenantMembers(next) {
+			if c.members[member] == nil && (tenantMember.Replica != 0 || slices.Contains(c.lost, member)) {
+				tenantMember.State, c.lost = kvdpb.Seat_GONE, append(c.lost, member)
+			}
 		}
 	}
-	return next, false, nil
+	hosts.tenants = append(hosts.tenants, next)
 }
 
 // newClusterPlan finds out what is left of a cluster. It returns nil if no member has its state.
 func newClusterPlan(number uint32, found []*survivor) *clusterPlan {
 	var replicas []*replica
 	for _, s := range found {
-		replicas = append(replicas, &replica{s.Placement, s.Member, s.host, s.State.GetInitialized()})
+		replicas = append(replicas, &replica{s.Placement, s.Member, s.host, s.State.GetInitialized(), s.Restored})
 	}
 	state := newGroup(replicas)
 	if state.best == nil {
@@ -185,11 +207,16 @@ func newClusterPlan(number uint32, found []*survivor) *clusterPlan {
 				r = proto.CloneOf(r)
 				r.Problem = "it has diverged"
 			}
-			shards[r.Shard] = append(shards[r.Shard], &replica{r, s.Member, s.host, r.Range != nil})
+			shards[r.Shard] = append(shards[r.Shard], &replica{r, s.Member, s.host, r.Range != nil, s.Restored})
 		}
 	}
 	if c.leader == nil {
 		return nil
+	}
+	for _, m := range peersOf(c.old) {
+		if c.members[m.Id] == nil {
+			c.lost = append(c.lost, m.Id)
+		}
 	}
 	for id, replicas := range shards {
 		c.groups[id] = newGroup(replicas)
@@ -198,9 +225,18 @@ func newClusterPlan(number uint32, found []*survivor) *clusterPlan {
 	return c
 }
 
+func (c *clusterPlan) count(outcome kvdpb.RecoveredRange_Outcome) (n int) {
+	for _, p := range c.pieces {
+		if p.Outcome == outcome {
+			n++
+		}
+	}
+	return n
+}
+
 // lossy reports whether the cluster may have lost an acknowledged change.
 func (c *clusterPlan) lossy() bool {
-	return !c.summary.StateIntact || slices.ContainsFunc(c.pieces, func(p *piece) bool { return p.Outcome != kvdpb.RecoveredRange_INTACT })
+	return !c.summary.StateIntact || c.count(kvdpb.RecoveredRange_INTACT) < len(c.pieces)
 }
 
 // Needed reports whether any Raft group has lost its quorum.
@@ -208,81 +244,60 @@ func (p *Plan) Needed() bool {
 	return len(p.clusters) < len(p.Summary.Clusters) || slices.ContainsFunc(p.clusters, (*clusterPlan).lossy)
 }
 
-// rebuild computes the new cluster state. tenants and drop are set only for the host cluster.
-func (c *clusterPlan) rebuild(tenants, drop []*kvdpb.Tenant) (err error) {
-	next := proto.CloneOf(c.old)
-	next.Tenants, next.Released = tenants, nil
-	c.describe(next)
-	c.removeLost(next)
-	if c.lossy() {
-		c.skipRevisions(next)
-	}
-	c.next, err = clusterstate.Recovered(next, drop, c.lossy())
-	return err
-}
-
-// removeLost removes the members that have not survived. Learners and departing members become
-// ordinary members if the cluster now depends on them.
-func (c *clusterPlan) removeLost(next *kvdpb.PlacementState) {
-	needed := map[uint64]bool{}
-	for _, p := range c.pieces {
-		if p.offer == nil || p.Source != 0 {
-			needed[p.shard.Replicas[0].Member] = true
+// rebuild computes the new cluster states. The tenants come first, because they change their
+// records in the host cluster's state.
+func (p *Plan) rebuild() error {
+	for _, c := range slices.Backward(p.clusters) {
+		if err := c.rebuild(p.inputs); err != nil {
+			return c.wrap(err)
 		}
 	}
-	if !slices.ContainsFunc(next.Members, func(m *kvdpb.Member) bool { return c.members[m.Id] != nil && m.Votes && !m.Learner }) {
-		needed[c.leader.Member] = true
+	return nil
+}
+
+func (c *clusterPlan) wrap(err error) error {
+	if c.record == nil {
+		return err
 	}
-	all, staying := peersOf(next), len(next.Members)
-	next.Members, next.Departing = nil, nil
-	for i, m := range all {
-		next.NextReplica = max(next.NextReplica, m.Replica+1)
-		s := c.members[m.Id]
-		switch {
-		case s == nil:
-			next.Removed = append(next.Removed, m.Id)
+	return fmt.Errorf("tenant %s: %w", c.record.Name, err)
+}
+
+func (c *clusterPlan) rebuild(in inputs) (err error) {
+	r := &clusterstate.Recovery{
+		Lost: c.lost, Leader: c.leader.Member, Tenants: c.tenants, Drop: c.drop,
+		Lossy: c.lossy() || in.forced && len(c.lost) > 0, StateIntact: c.summary.StateIntact, Now: time.Now(),
+	}
+	if r.Lossy || in.forced {
+		r.Bump = in.bump
+	}
+	if in.forced {
+		r.Incarnation = 1 + rand.Uint64N(math.MaxUint64)
+	}
+	if c.summary.Reverted.GetCount() > 0 {
+		r.Writes = int64(len(c.pieces))
+	}
+	for _, s := range c.members {
+		for _, id := range slices.Concat(s.Placement.Voters, s.Placement.NonVoting, s.Placement.Removed) {
+			r.NextReplica = max(r.NextReplica, id+1)
+		}
+	}
+	c.describe(r)
+	if c.next, c.revision, err = r.Apply(c.old); err != nil {
+		return err
+	}
+	c.summary.AbandonsStandby = r.Lossy && c.old.Standby != nil
+	if r.Bump != nil {
+		c.summary.Revision = c.revision
+	}
+	for _, m := range c.old.Departing {
+		if c.record == nil || !slices.ContainsFunc(c.next.Members, func(n *kvdpb.Member) bool { return n.Id == m.Id }) {
 			continue
-		case needed[m.Id]:
-			m.Learner, m.Promoting, m.Unlisted, m.AwaitsSpace, m.Votes = false, false, false, false, m.Votes || s == c.leader
-			next.Members = append(next.Members, m)
-		case i < staying:
-			next.Members = append(next.Members, m)
-		default:
-			next.Departing = append(next.Departing, m)
 		}
-		r := s.Placement
-		for _, id := range slices.Concat(r.Voters, r.NonVoting, r.Removed) {
-			next.NextReplica = max(next.NextReplica, id+1)
+		if tenantMember := clusterstate.TenantMemberOf(c.record, m.Id); tenantMember != nil {
+			tenantMember.State = kvdpb.Seat_SEATED
 		}
 	}
-	next.Alarms = slices.DeleteFunc(next.Alarms, func(a *kvdpb.Alarm) bool { return slices.Contains(next.Removed, a.Member) })
-}
-
-// skipRevisions continues the cluster above every revision that a client may have seen, and
-// compacts it there. A watch that resumes then fails, so its client lists the keys again. The
-// history below the compaction revision is retained as usual, so an undo remains possible.
-func (c *clusterPlan) skipRevisions(next *kvdpb.PlacementState) {
-	newest, floor := next.WindowEnd, next.HistoryFloor
-	for _, g := range c.groups {
-		for _, r := range g.replicas {
-			newest, floor = max(newest, r.HighestRevision+1, r.CompactRevision+1), max(floor, r.CompactRevision)
-		}
-	}
-	if !c.summary.StateIntact {
-		// Clients cache the range map by its version, and merges are numbered by it.
-		next.Version += skippedRevisions
-	}
-	if next.Standby != nil { // its revisions are those of its source
-		next.Standby.Incomplete, c.summary.AbandonsStandby = true, true
-		return
-	}
-	if !c.summary.StateIntact {
-		newest += skippedRevisions
-	}
-	next.WindowEnd, next.CompactRevision, c.summary.Revision = newest+1, newest, newest
-	if version.Level(next.Level) >= version.Level3 {
-		next.HistoryFloor = floor
-	}
+	return nil
 }
 
 // Order returns a host's part of the plan. coordinator is the host that follows up on the host
@@ -294,7 +309,8 @@ func (p *Plan) Order(host, coordinator uint64) (orders []*kvdpb.ClusterOrder) {
 				continue
 			}
 			o := c.order(s)
-			if c.number == groups.HostCluster && host == coordinator || c.number != groups.HostCluster && s == c.leader {
+			follows := c.number == groups.HostCluster && host == coordinator || c.number != groups.HostCluster && s == c.leader
+			if follows && (len(p.Summary.Lost) > 0 || c.lossy()) {
 				o.Followup = c.followup(p.Summary.Lost)
 			}
 			orders = append(orders, o)
@@ -319,26 +335,49 @@ func (c *clusterPlan) order(s *survivor) *kvdpb.ClusterOrder {
 			o.NonVoting[r.Replica] = other.host
 		}
 	}
-	for _, p := range c.pieces {
-		if p.Source == s.host {
-			r := p.group.best
-			o.Rebuilds = append(o.Rebuilds, &kvdpb.ShardRebuild{Shard: r.Shard, Replica: r.Replica, Last: r.Last, Into: p.shard})
+	for i, p := range c.pieces {
+		if p.Source != s.host {
+			continue
+		}
+		r := p.rebuild()
+		switch {
+		case len(r.Revert) > 0:
+			r.Revision = c.revision - int64(i) // the shards do not share sub-revisions
+		case c.audited:
+			r.Revision = c.revision // the next audit must not miss the commits that this one has removed
+		}
+		o.Rebuilds = append(o.Rebuilds, r)
+	}
+	for _, r := range s.Shards {
+		held := cmp.Or(r.Range, c.described[r.Shard])
+		if held != nil && !slices.ContainsFunc(c.next.Shards, func(d *kvdpb.Descriptor) bool { return d.Shard == r.Shard }) {
+			keys := &kvdpb.KeySpan{Start: held.Start, End: cmp.Or(r.Child, held).End}
+			o.Keep = append(o.Keep, &kvdpb.KeptStore{Shard: r.Shard, Replica: r.Replica, Keys: keys, Reverted: union(r.Reverted, c.reverted)})
 		}
 	}
 	return o
 }
 
+func (p *piece) rebuild() *kvdpb.ShardRebuild {
+	r := p.group.best
+	return &kvdpb.ShardRebuild{Shard: r.Shard, Replica: r.Replica, Last: r.Last, Into: p.shard, Decisions: p.decisions, Revert: p.revert}
+}
+
 func (c *clusterPlan) followup(lost []*kvdpb.Member) *kvdpb.RecoveryFollowup {
-	count := map[kvdpb.RecoveredRange_Outcome]int{}
-	for _, p := range c.pieces {
-		count[p.Outcome]++
-	}
 	var parts []string
-	for _, outcome := range slices.Sorted(maps.Keys(count)) {
-		parts = append(parts, fmt.Sprint(count[outcome], [...]string{" intact", " that may lack writes", " empty"}[outcome]))
+	for outcome, text := range []string{" intact", " that may lack writes", " empty"} {
+		if n := c.count(kvdpb.RecoveredRange_Outcome(outcome)); n > 0 {
+			parts = append(parts, fmt.Sprint(n, text))
+		}
+	}
+	reason := "key ranges: " + strings.Join(parts, ", ")
+	if n := c.summary.Reverted.GetCount(); n > 0 {
+		reason += fmt.Sprintf("; keys reverted because of partial transactions: %d", n)
+	} else if c.summary.Choice == kvdpb.PartialChoice_PARTIAL_KEEP {
+		reason += "; partial transactions may have been kept"
 	}
 	return &kvdpb.RecoveryFollowup{
-		Message: "recovered from the loss of " + Names(lost, ", "), Reason: "key ranges: " + strings.Join(parts, ", "),
-		CheckLeases: count[kvdpb.RecoveredRange_INTACT] < len(c.pieces) && c.next.Standby == nil,
+		Message: "recovered from the loss of " + cmp.Or(Names(lost, ", "), "recent writes"), Reason: reason,
+		CheckLeases: c.count(kvdpb.RecoveredRange_INTACT) < len(c.pieces) && c.next.Standby == nil,
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -119,7 +120,8 @@ func TestPlanCoversEachKeyWithItsNewestData(t *testing.T) {
 			require.Len(t, o.Voters, len(surveys))
 			require.Equal(t, []uint64{uint64(10*len(surveys) + 1), 5}, []uint64{o.Index, o.Term})
 			require.Equal(t, p.Needed(), o.State.CompactRevision > 150)
-			require.Equal(t, len(surveys) == 1, o.State.WindowEnd > skippedRevisions)
+			require.Equal(t, p.Needed(), o.State.WindowEnd > backup.FixedBump)
+			require.Equal(t, p.Needed(), len(p.Order(uint64(len(surveys)), 1)[0].Keep)+len(o.Keep) > 0, "replaced stores are kept")
 
 			require.False(t, p.Summary.Clusters[0].AbandonsStandby)
 			state.Standby = &kvdpb.Standby{}

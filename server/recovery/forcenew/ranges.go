@@ -32,6 +32,10 @@ type piece struct {
 	*offer
 	// shard is the range's descriptor after the recovery.
 	shard *kvdpb.Descriptor
+	// decisions holds the outcomes of the range's undecided commits, and revert the revisions whose
+	// changes are reverted.
+	decisions []*kvdpb.TxnDecision
+	revert    []*kvdpb.RevisionSpan
 }
 
 func (p *piece) span() keyspace.Span { return keyspace.Span{Start: p.Start, End: p.End} }
@@ -99,6 +103,19 @@ func (c *clusterPlan) divide() {
 		if p.Outcome == kvdpb.RecoveredRange_INTACT && !p.frozen() {
 			c.noteUndecided(p)
 		}
+		c.noteCorrupt(p)
+	}
+}
+
+// noteCorrupt lists the replicas of a piece's keys that cannot be trusted.
+func (c *clusterPlan) noteCorrupt(p *piece) {
+	for _, id := range slices.Sorted(maps.Keys(c.groups)) {
+		for _, r := range c.groups[id].replicas {
+			used := p.offer != nil && r == p.group.best
+			if r.Problem != "" && (used || shardstate.SpanOf(cmp.Or(r.Range, c.described[id])).Overlaps(p.span())) {
+				p.Corrupt = append(p.Corrupt, &kvdpb.CorruptReplica{Host: r.host, Problem: r.Problem, Used: used})
+			}
+		}
 	}
 }
 
@@ -116,8 +133,9 @@ func (c *clusterPlan) noteUndecided(p *piece) {
 }
 
 // describe gives each piece its descriptor: that of its shard if the shard can continue, and
-// otherwise that of a new shard. next is the new cluster state.
-func (c *clusterPlan) describe(next *kvdpb.PlacementState) {
+// otherwise that of a new shard. It records the shards in next.
+func (c *clusterPlan) describe(next *clusterstate.Recovery) {
+	next.NextShard = c.old.NextShard
 	var generation uint64
 	for _, d := range c.old.Shards {
 		generation = max(generation, d.Generation, d.Merge.GetGeneration())
@@ -127,14 +145,11 @@ func (c *clusterPlan) describe(next *kvdpb.PlacementState) {
 		for _, r := range g.replicas {
 			next.NextShard = max(next.NextShard, r.Child.GetShard()+1)
 			generation = max(generation, r.Range.GetGeneration(), r.Child.GetGeneration())
+			next.Highest, next.Compacted = max(next.Highest, r.HighestRevision), max(next.Compacted, r.CompactRevision)
 		}
 	}
-	dropped := maps.Clone(c.described)
-	next.Shards = nil
 	for _, p := range c.pieces {
-		if p.shard = c.keep(p); p.shard != nil {
-			delete(dropped, p.shard.Shard)
-		} else {
+		if p.shard = c.keep(p); p.shard == nil {
 			only := &kvdpb.Replica{Member: c.leader.Member, Replica: 1}
 			if p.offer != nil {
 				only.Member, p.Source = p.group.best.member, p.group.best.host
@@ -146,27 +161,20 @@ func (c *clusterPlan) describe(next *kvdpb.PlacementState) {
 					return d.SplitAutomatically && bytes.Equal(d.Start, p.Start)
 				}),
 			}
-			next.NextShard++
+			next.NextShard, next.Needed = next.NextShard+1, append(next.Needed, only.Member)
 		}
 		next.Shards = append(next.Shards, p.shard)
 	}
-	next.Dead = append(next.Dead, slices.Sorted(maps.Keys(dropped))...)
-	for _, a := range next.Alarms {
-		if len(a.Shards) == 0 {
-			continue
-		}
-		if a.Shards = slices.DeleteFunc(a.Shards, func(id uint64) bool { return dropped[id] != nil }); len(a.Shards) == 0 {
-			a.Type = kvdpb.Alarm_NONE
-		}
-	}
-	next.Alarms = slices.DeleteFunc(next.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NONE })
 }
 
 // keep returns the descriptor with which a piece's Raft group continues, or nil if the group must
 // be replaced. The replicas that are gone are marked as leaving, so the shard's owner removes them.
 func (c *clusterPlan) keep(p *piece) *kvdpb.Descriptor {
-	if p.offer == nil || !p.complete || !p.whole() {
+	if p.offer == nil || !p.complete || !p.whole() || len(p.revert) > 0 {
 		return nil
+	}
+	if len(p.decisions) > 0 && c.count(kvdpb.RecoveredRange_EMPTY) > 0 {
+		return nil // an empty shard would tell it to abort a commit that other shards have applied
 	}
 	g := p.group
 	d := c.described[g.best.Shard]

@@ -1,10 +1,12 @@
 package forcenew
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 
@@ -33,6 +35,17 @@ const (
 	// Installed means that replicas may have run since.
 	Installed Stage = "recovery.installed"
 )
+
+// RestoredFile is created by the operator in a data directory that was restored from a volume
+// snapshot. The member then starts no replica until a recovery has removed the file.
+const RestoredFile = "recovery.signal"
+
+// AwaitsRecovery reports whether a data directory has a RestoredFile, and no committed order.
+func AwaitsRecovery(dir string) (bool, error) {
+	restored, err := joining.Exists(filepath.Join(dir, RestoredFile))
+	committed, failed := joining.Exists(filepath.Join(dir, string(Committed)))
+	return restored && !committed, errors.Join(err, failed)
+}
 
 // These names are in the directory of the host cluster or of a tenant.
 const (
@@ -123,7 +136,9 @@ func (d *Disk) Build(ctx context.Context, o *kvdpb.RecoveryOrder) error {
 			return err
 		}
 		for _, r := range c.Rebuilds {
-			if err := d.cluster(c.Number, c.Member).build(ctx, r); err != nil {
+			l := d.cluster(c.Number, c.Member)
+			_, err := l.build(ctx, r, l.staged(r))
+			if err = cmp.Or(err, diskutil.SyncDir(l.dir)); err != nil {
 				return fmt.Errorf("rebuild shard %d: %w", r.Shard, err)
 			}
 		}
@@ -131,23 +146,28 @@ func (d *Disk) Build(ctx context.Context, o *kvdpb.RecoveryOrder) error {
 	return nil
 }
 
-func (l local) build(ctx context.Context, r *kvdpb.ShardRebuild) error {
-	scratch := l.staged(r) + ".old"
-	if err := l.Engine.Inspect(l.store(r.Shard, r.Replica), func(s *mvcc.Store) error { return s.Checkpoint(scratch) }); err != nil {
+// withCopy calls fn with a temporary copy of the store that r builds on.
+func (l local) withCopy(r *kvdpb.ShardRebuild, fn func(dir string) error) error {
+	dir := filepath.Join(l.dir, stagingDir, fmt.Sprintf("copy-%x", rand.Uint64()))
+	if err := l.Engine.Inspect(l.store(r.Shard, r.Replica), func(s *mvcc.Store) error { return s.Checkpoint(dir) }); err != nil {
 		return err
 	}
+	return errors.Join(fn(dir), os.RemoveAll(dir))
+}
+
+// build calls shard.Salvage for a local replica.
+func (l local) build(ctx context.Context, r *kvdpb.ShardRebuild, dir string) (reverted *kvdpb.Revert, err error) {
 	log := func(applied uint64, fn func(multiraft.Entry) error) error {
 		if r.Last <= applied {
 			return nil
 		}
-		return l.Logs.Entries(l.group(r.Shard), r.Replica, applied, func(e multiraft.Entry) error {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			return fn(e)
-		})
+		return l.Logs.Entries(l.group(r.Shard), r.Replica, applied, fn)
 	}
-	return errors.Join(shard.Salvage(l.Engine, r.Shard, scratch, log, r.Into, l.staged(r)), os.RemoveAll(scratch), diskutil.SyncDir(l.dir))
+	err = l.withCopy(r, func(scratch string) (err error) {
+		reverted, err = shard.Salvage(ctx, l.Engine, scratch, log, r, dir)
+		return err
+	})
+	return reverted, err
 }
 
 // Prepare stores an order for which Build has succeeded.
@@ -176,12 +196,27 @@ func (d *Disk) Install(o *kvdpb.RecoveryOrder) error {
 			return fmt.Errorf("%s: %w", l.dir, err)
 		}
 	}
+	if err := d.endRestore(); err != nil {
+		return err
+	}
 	// Keep only what a repeated command and the other survivors need, and not the users' password
 	// hashes in the cluster states.
 	if err := writeFile(d.path(Installed), &kvdpb.RecoveryOrder{Id: o.Id, Plan: o.Plan, Requested: o.Requested}); err != nil {
 		return err
 	}
 	return errors.Join(remove(d.path(Committed)), d.Discard())
+}
+
+// endRestore lets members that were restored from different times connect to each other again.
+func (d *Disk) endRestore() error {
+	signal := filepath.Join(d.Dir, RestoredFile)
+	if restored, err := joining.Exists(signal); err != nil || !restored {
+		return err
+	}
+	if err := d.Logs.ForgetLineage(); err != nil {
+		return err
+	}
+	return remove(signal)
 }
 
 func (l local) install(c *kvdpb.ClusterOrder) error {
@@ -192,6 +227,11 @@ func (l local) install(c *kvdpb.ClusterOrder) error {
 			err = rename(l.staged(r), to)
 		}
 		if err != nil {
+			return err
+		}
+	}
+	for _, k := range c.Keep {
+		if err := manager.Keep(l.shards(), k); err != nil {
 			return err
 		}
 	}

@@ -29,6 +29,8 @@ type Disk struct {
 	Member uint64
 	Engine *mvcc.Engine
 	Logs   *multiraft.Logs
+	// Restored is the result of AwaitsRecovery.
+	Restored bool
 }
 
 // local is a host's data of one cluster.
@@ -58,8 +60,10 @@ func (d *Disk) clusters() (map[uint32]local, error) {
 
 func (l local) group(shard uint64) uint64 { return groups.ID(l.number, shard) }
 
+func (l local) shards() string { return filepath.Join(l.dir, manager.Dir) }
+
 func (l local) store(shard, replica uint64) string {
-	return manager.StoreDir(filepath.Join(l.dir, manager.Dir), shard, replica)
+	return manager.StoreDir(l.shards(), shard, replica)
 }
 
 // Survey describes all replicas on the disk. It changes nothing. While replicas run, the result is
@@ -91,11 +95,11 @@ func (d *Disk) Survey(ctx context.Context) (all []*kvdpb.ClusterSurvey, err erro
 }
 
 func (l local) survey(ctx context.Context, replica uint64) (s *kvdpb.ClusterSurvey, err error) {
-	s = &kvdpb.ClusterSurvey{Number: l.number, Member: l.member}
+	s = &kvdpb.ClusterSurvey{Number: l.number, Member: l.member, Restored: l.Restored}
 	if err := retried(func() error { return l.surveyPlacement(s, replica) }); err != nil {
 		return nil, err
 	}
-	err = manager.Stored(filepath.Join(l.dir, manager.Dir), func(shard, replica uint64) {
+	err = manager.Stored(l.shards(), func(shard, replica uint64) {
 		r := &kvdpb.ReplicaSurvey{}
 		err := retried(func() error {
 			r = &kvdpb.ReplicaSurvey{Shard: shard, Replica: replica}
@@ -172,7 +176,7 @@ func (l local) surveyPlacement(s *kvdpb.ClusterSurvey, replica uint64) error {
 	if err := l.surveyLog(r, stored.applied); err != nil {
 		return err
 	}
-	foreseen, err := placement.Foresee(&stored, func(after uint64, fn func([]byte) error) error {
+	state, err := placement.Foresee(&stored, func(after uint64, fn func([]byte) error) error {
 		err := l.Logs.Commands(l.group(placement.Shard), replica, after, fn)
 		if errors.Is(err, multiraft.ErrUnrecovered) {
 			r.Problem, err = err.Error(), nil
@@ -182,7 +186,7 @@ func (l local) surveyPlacement(s *kvdpb.ClusterSurvey, replica uint64) error {
 	if err != nil {
 		return err
 	}
-	s.Placement, s.State = r, foreseen.State()
+	s.Placement, s.State = r, state
 	return nil
 }
 
@@ -226,7 +230,9 @@ func (l local) surveyShard(r *kvdpb.ReplicaSurvey) error {
 	if s.Frozen.GetSurrenderedIn() != 0 {
 		r.SurrenderedTo = s.Frozen.Left
 	}
-	return cmp.Or(err, s.damage)
+	kept, unread := manager.Kept(l.shards(), r.Shard, r.Replica)
+	r.Reverted = kept.GetReverted()
+	return cmp.Or(err, s.damage, unread)
 }
 
 // replay advances s to the end of the replica's log.
@@ -244,9 +250,7 @@ func (l local) replay(r *kvdpb.ReplicaSurvey, s *storedShard) error {
 	})
 	maps.Copy(undecided, s.Txns.Prepared)
 	for _, id := range slices.Sorted(maps.Keys(undecided)) {
-		var a txnAudit
-		a.notePart(undecided[id])
-		r.Undecided = append(r.Undecided, a.txns[id].export(id))
+		r.Undecided = append(r.Undecided, traceOf(undecided[id]))
 	}
 	return err
 }

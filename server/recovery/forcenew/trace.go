@@ -6,157 +6,219 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/crossshard"
 )
 
-// This file spreads the audit of partial.go over several members. Each member traces its own
-// replicas, and the planner merges the traces.
+// This file is a survivor's side of the audit (audit.go).
 
-// maxListedPartial limits the partial transactions that a plan lists.
-const maxListedPartial = 20
-
-// Trace reports the cross-shard transactions in the requested replicas.
+// Trace examines the requested replicas. It changes nothing.
 func (d *Disk) Trace(ctx context.Context, req *kvdpb.TraceRequest) (*kvdpb.TraceResponse, error) {
 	clusters, err := d.clusters()
 	l, ok := clusters[req.Cluster]
 	if err != nil || !ok {
 		return nil, errors.Join(fmt.Errorf("this member has no data of tenant %d", req.Cluster), err)
 	}
-	var a txnAudit
-	resp := &kvdpb.TraceResponse{}
-	for shard, replica := range req.Replicas {
-		err := retried(func() error {
-			s, err := l.readStore(shard, replica)
-			if err = cmp.Or(ctx.Err(), err); err != nil {
-				return err
-			}
-			return l.audit(&a, shard, replica, nil, &s.State, s.applied)
-		})
-		if err != nil {
+	resp, txns := &kvdpb.TraceResponse{}, traces{}
+	for _, shard := range slices.Sorted(maps.Keys(req.Replicas)) {
+		end, err := l.trace(shard, req.Replicas[shard], txns)
+		if err = cmp.Or(ctx.Err(), err); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", shard, err)
 		}
-		end := a.shards[len(a.shards)-1]
-		resp.Shards = append(resp.Shards, &kvdpb.ShardTrace{Shard: shard, Prepared: listed(end.prepared), Recorded: listed(end.recorded)})
-		maps.DeleteFunc(a.txns, func(_ string, t *txnTrace) bool { return t.Record.Revision != 0 && t.Record.Revision <= req.Revision })
+		resp.Shards, resp.Horizon = append(resp.Shards, end), max(resp.Horizon, end.GetHorizon())
+		maps.DeleteFunc(txns, func(_ string, t *kvdpb.TxnTrace) bool { return t.Revision != 0 && t.Revision <= req.Revision })
 	}
-	for id, t := range a.txns {
-		resp.Txns = append(resp.Txns, t.export(id))
+	resp.Txns = slices.Collect(maps.Values(txns))
+	for _, r := range req.Verify {
+		var problem string
+		if err := l.withCopy(r, func(dir string) error { return l.Engine.VerifyCheckpoint(ctx, dir) }); errors.Is(err, mvcc.ErrCorrupt) {
+			problem = err.Error()
+		} else if err != nil {
+			return nil, fmt.Errorf("verify shard %d: %w", r.Shard, err)
+		}
+		resp.Problems = append(resp.Problems, problem)
 	}
-	resp.Horizon = a.horizon
+	for _, r := range req.Rehearse {
+		reverted, err := l.build(ctx, r, "")
+		if err != nil {
+			return nil, fmt.Errorf("shard %d: %w", r.Shard, err)
+		}
+		resp.Reverts = append(resp.Reverts, reverted)
+	}
 	return resp, nil
 }
 
-func listed(set map[string]bool) (ids [][]byte) {
-	for id, in := range set {
-		if in {
-			ids = append(ids, []byte(id))
-		}
-	}
-	return ids
-}
-
-func setOf(ids [][]byte) map[string]bool {
-	set := make(map[string]bool, len(ids))
-	for _, id := range ids {
-		set[string(id)] = true
-	}
-	return set
-}
-
-func (t *txnTrace) export(id string) *kvdpb.TxnTrace {
-	x := &kvdpb.TxnTrace{
-		Id: []byte(id), Anchor: t.Record.Anchor, FirstRevision: t.First, Revision: t.Record.Revision,
-		Staged: t.staged, Applied: t.applied, Discarded: t.discarded, AbortRecord: t.abortRecord,
-	}
-	for _, p := range t.Record.Participants {
-		x.Participants = append(x.Participants, p.Start)
-	}
-	return x
-}
-
-// merge adds what another member has seen of a transaction.
-func (t *txnTrace) merge(x *kvdpb.TxnTrace) {
-	t.First, t.Record.Revision = max(t.First, x.FirstRevision), max(t.Record.Revision, x.Revision)
-	t.staged, t.applied = t.staged || x.Staged, t.applied || x.Applied
-	t.discarded, t.abortRecord = t.discarded || x.Discarded, t.abortRecord || x.AbortRecord
-	if len(t.Record.Participants) == 0 {
-		t.Record.Anchor = x.Anchor
-		for _, key := range x.Participants {
-			t.Record.Participants = append(t.Record.Participants, &kvdpb.KeySpan{Start: key})
-		}
-	}
-}
-
-// Tracer calls Disk.Trace on a host.
-type Tracer func(ctx context.Context, host uint64, req *kvdpb.TraceRequest) (*kvdpb.TraceResponse, error)
-
-// Audit adds the transactions that survive only in part to the plan. A failure is noted in the
-// plan, because it must not prevent the recovery.
-func (p *Plan) Audit(ctx context.Context, trace Tracer) {
-	for _, c := range p.clusters {
-		if err := c.audit(ctx, trace); err != nil {
-			c.summary.AuditError = err.Error()
-		}
-	}
-}
-
-func (c *clusterPlan) audit(ctx context.Context, trace Tracer) error {
-	// Only a transaction that is newer than some stale range can be partial.
-	oldest := int64(math.MaxInt64)
-	for _, p := range c.pieces {
-		if p.Outcome == kvdpb.RecoveredRange_STALE {
-			oldest = min(oldest, p.Revision)
-		}
-	}
-	if oldest == math.MaxInt64 || len(c.pieces) == 1 {
-		return nil
-	}
-	requests := map[uint64]*kvdpb.TraceRequest{}
-	for _, p := range c.pieces {
-		if p.Outcome == kvdpb.RecoveredRange_EMPTY {
-			continue
-		}
-		r := p.group.best
-		if requests[r.host] == nil {
-			requests[r.host] = &kvdpb.TraceRequest{Cluster: c.number, Revision: oldest, Replicas: map[uint64]uint64{}}
-		}
-		requests[r.host].Replicas[r.Shard] = r.Replica
-	}
-	var a txnAudit
-	ends := map[uint64]*kvdpb.ShardTrace{}
-	for _, host := range slices.Sorted(maps.Keys(requests)) {
-		resp, err := trace(ctx, host, requests[host])
-		if err != nil {
+// trace adds the cross-shard transactions in a replica's store and log to txns. Like the survey, it
+// describes only the store if the log cannot be read.
+func (l local) trace(shard, replica uint64, txns traces) (end *kvdpb.ShardTrace, _ error) {
+	var s *storedShard
+	read := func() (err error) {
+		if s, err = l.readStore(shard, replica); err != nil {
 			return err
 		}
-		a.horizon = max(a.horizon, resp.Horizon)
-		for _, x := range resp.Txns {
-			a.trace(x.Id).merge(x)
+		end = &kvdpb.ShardTrace{Shard: shard, Horizon: new(s.LastRevision)}
+		for _, p := range s.Txns.Prepared {
+			txns.notePart(p)
 		}
-		for _, end := range resp.Shards {
-			ends[end.Shard] = end
+		for _, r := range s.Txns.Records {
+			txns.noteRecord(r)
+			txns.add(&kvdpb.TxnTrace{Id: r.Txn, Applied: r.Revision != 0})
+		}
+		return nil
+	}
+	err := retried(func() error {
+		if err := read(); err != nil {
+			return err
+		}
+		return l.traceLog(shard, replica, s, end, txns)
+	})
+	if err != nil {
+		if err := read(); err != nil {
+			return nil, err
 		}
 	}
-	for _, p := range c.pieces {
-		end := &shardEnd{start: p.Start, revision: math.MaxInt64} // no undo brings back the parts in an empty range
-		if p.Outcome != kvdpb.RecoveredRange_EMPTY {
-			t := ends[p.group.best.Shard]
-			end.revision, end.recorded = p.revision, setOf(t.GetRecorded())
-			if p.whole() {
-				end.prepared = setOf(t.GetPrepared())
+	end.Partners = s.ValidPartners()
+	for _, p := range s.Txns.Prepared {
+		end.Prepared = append(end.Prepared, p.Txn)
+	}
+	return end, nil
+}
+
+// traceLog reads a replica's log, and advances s to its end.
+func (l local) traceLog(shard, replica uint64, s *storedShard, end *kvdpb.ShardTrace, txns traces) error {
+	log, err := l.Logs.Log(l.group(shard), replica)
+	if err != nil {
+		return err
+	}
+	var first, merged int64
+	err = l.Logs.Retained(l.group(shard), replica, func(cmd []byte) error {
+		c, revision, err := txns.noteCommand(cmd)
+		first, merged = cmp.Or(first, revision), max(merged, c.GetAbsorbChunk().GetSeal().GetRevision())
+		if split := c.GetSplit(); split != nil {
+			end.Children = append(end.Children, split.Child.GetShard())
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	end.Whole = log.Whole && merged == 0
+	// The first commits of a shard that was split off or restored are in another log.
+	horizon := merged
+	if !log.Whole || s.Desc.GetParent() != 0 || s.Desc.GetRestored() {
+		horizon = max(merged, min(s.LastRevision, cmp.Or(first, s.LastRevision)))
+	}
+	end.Horizon = &horizon
+	return l.Logs.Commands(l.group(shard), replica, s.applied, func(cmd []byte) error {
+		_, err := s.Foresee(cmd)
+		return err
+	})
+}
+
+// traces holds what some logs and stores show of each cross-shard transaction, by ID.
+type traces map[string]*kvdpb.TxnTrace
+
+func (all traces) add(x *kvdpb.TxnTrace) {
+	t := all[string(x.Id)]
+	if t == nil {
+		all[string(x.Id)] = x
+		return
+	}
+	t.FirstRevision, t.Revision = max(t.FirstRevision, x.FirstRevision), max(t.Revision, x.Revision)
+	t.StagedRevision = max(t.StagedRevision, x.StagedRevision)
+	t.Staged, t.Applied = t.Staged || x.Staged, t.Applied || x.Applied
+	t.Discarded, t.AbortRecord = t.Discarded || x.Discarded, t.AbortRecord || x.AbortRecord
+	if len(t.Participants) == 0 {
+		t.Anchor, t.Participants = x.Anchor, x.Participants
+	}
+}
+
+// noteCommand adds the transaction steps in a logged command. It returns the command, unless it is
+// a batch of writes, and the highest revision that it applies.
+func (all traces) noteCommand(cmd []byte) (c *kvdpb.ShardCommand, revision int64, _ error) {
+	if command.IsBatch(cmd) {
+		var batch command.Batch
+		if err := batch.Decode(cmd); err != nil {
+			return nil, 0, err
+		}
+		for _, t := range batch.Txns {
+			revision = t.Revision
+			if len(t.Record) == 0 {
+				continue
 			}
+			r := &kvdpb.TxnRecord{}
+			if err := proto.Unmarshal(t.Record, r); err != nil {
+				return nil, 0, err
+			}
+			r.Revision = t.Revision
+			all.noteRecord(r)
 		}
-		a.shards = append(a.shards, end)
+		return nil, revision, nil
 	}
-	s := c.summary
-	sum := a.each(func(t *kvdpb.PartialTransaction) { s.Partial = append(s.Partial, t) })
-	slices.SortFunc(s.Partial, func(a, b *kvdpb.PartialTransaction) int { return cmp.Compare(a.FirstRevision, b.FirstRevision) })
-	s.PartialCount, s.Partial, s.UndoRevision = uint64(sum.count), s.Partial[:min(sum.count, maxListedPartial)], sum.lastComplete
-	if a.horizon > oldest {
-		s.UncheckedRevision, s.UndoRevision = a.horizon, max(min(oldest, cmp.Or(s.UndoRevision, oldest)), 1)
+	c = &kvdpb.ShardCommand{}
+	if err := proto.Unmarshal(cmd, c); err != nil {
+		return nil, 0, err
 	}
-	return nil
+	steps := c.GetTransactions()
+	for _, p := range steps.GetPrepares() {
+		all.notePart(p)
+	}
+	for _, d := range steps.GetDecisions() {
+		all.add(&kvdpb.TxnTrace{Id: d.Txn, Revision: d.Revision, Applied: d.Revision != 0, Discarded: d.Revision == 0})
+		revision = max(revision, d.Revision)
+	}
+	for _, r := range steps.GetAborts() {
+		all.noteRecord(r)
+	}
+	return c, revision, nil
+}
+
+func (all traces) notePart(p *kvdpb.Prepared) { all.add(traceOf(p)) }
+
+func traceOf(p *kvdpb.Prepared) *kvdpb.TxnTrace {
+	return &kvdpb.TxnTrace{
+		Id: p.Txn, Anchor: p.Anchor, Participants: participantKeys(p),
+		Staged: p.Staged != nil, FirstRevision: p.Staged.GetFirstRevision(), StagedRevision: p.Staged.GetLastRevision(),
+	}
+}
+
+func (all traces) noteRecord(r *kvdpb.TxnRecord) {
+	all.add(&kvdpb.TxnTrace{Id: r.Txn, Anchor: r.Anchor, Participants: participantKeys(r), Revision: r.Revision, AbortRecord: r.Revision == 0})
+}
+
+func participantKeys(m crossshard.PartListMessage) (keys [][]byte) {
+	for _, p := range crossshard.ParticipantSpans(m) {
+		keys = append(keys, p.Start)
+	}
+	return keys
+}
+
+// committed returns the transactions that have committed, by ID.
+func (all traces) committed(survivors crossshard.Survivors) map[string]crossshard.Commit {
+	commits := map[string]crossshard.Commit{}
+	for id, t := range all {
+		c := crossshard.Commit{Record: &kvdpb.TxnRecord{Txn: t.Id, Anchor: t.Anchor, Revision: t.Revision}, First: cmp.Or(t.FirstRevision, t.Revision)}
+		for _, key := range t.Participants {
+			c.Record.Participants = append(c.Record.Participants, &kvdpb.KeySpan{Start: key})
+		}
+		// An abort record alone proves nothing, because a shard that has removed its commit record
+		// also logs one for a late inquiry.
+		switch {
+		case t.Discarded, len(t.Participants) == 0:
+		case t.Applied:
+			commits[id] = c
+		case t.Staged && survivors.Staged(c):
+			c.Record.Revision = t.StagedRevision
+			commits[id] = c
+		case t.Revision != 0 && !t.AbortRecord && survivors.Of(t.Anchor).Revision >= t.Revision: // an anchor commit
+			commits[id] = c
+		}
+	}
+	return commits
 }
