@@ -67,8 +67,12 @@ func Salvage(ctx context.Context, engine *mvcc.Engine, scratch string, log func(
 	case reverted.Compacted:
 		return nil, errors.New("the history that the revert needs is compacted")
 	}
+	subs := make([]int64, len(effects))
+	for i := range subs {
+		subs[i] = int64(order.Into.Shard)<<32 + int64(i) // all new shards revert at the same revision
+	}
 	batch := r.Store().NewBatch()
-	batch.PutRevision(order.Revision, effects, nil)
+	batch.PutRevision(order.Revision, effects, subs)
 	if err := batch.Commit(); err != nil {
 		return nil, err
 	}

@@ -34,16 +34,14 @@ type Recovery struct {
 	// Bump returns by how much to raise the last reserved revision. Unless it is nil, the store is
 	// compacted at the result, so that watches which resume fail.
 	Bump func(reserved int64) int64
-	// Writes is the number of revisions that the recovery needs for itself.
-	Writes int64
 	// Incarnation, unless 0, is the cluster's new incarnation ID.
 	Incarnation uint64
 	Now         time.Time
 }
 
 // Apply returns the state that replaces old outside of Raft. If the cluster skips revisions, it
-// continues after the returned revision, and no client has seen the last r.Writes revisions up to
-// it. Apply fails if the new state violates an invariant.
+// continues after the returned revision, which no client has seen. Apply fails if the new state
+// violates an invariant.
 func (r *Recovery) Apply(old *kvdpb.PlacementState) (_ *kvdpb.PlacementState, revision int64, _ error) {
 	p := proto.CloneOf(old)
 	p.Tenants = r.Tenants
@@ -122,17 +120,16 @@ func (r *Recovery) removeLost(p *kvdpb.PlacementState) {
 
 // skipRevisions continues the cluster above every revision that a client may have seen.
 func (r *Recovery) skipRevisions(s *State) int64 {
-	reserved := s.WindowEnd
+	revision := s.WindowEnd
 	if r.Lossy {
-		reserved = s.windowAfterLoss(max(r.Highest, r.Compacted))
+		revision = s.windowAfterLoss(max(r.Highest, r.Compacted))
 	}
-	revision := reserved + r.Writes
 	s.compactRevision = max(s.compactRevision, r.Compacted)
 	if s.Level >= version.Level3 {
 		s.raiseFloor(r.Compacted)
 	}
 	if r.Bump != nil {
-		revision = max(revision, reserved+r.Bump(reserved))
+		revision += r.Bump(revision)
 		s.compactRevision = revision
 	}
 	if s.Level >= version.Level11 {

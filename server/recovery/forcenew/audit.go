@@ -122,6 +122,10 @@ func (c *clusterPlan) audit(ctx context.Context, trace Tracer, choice kvdpb.Part
 	}
 	s.PartialCount, s.Partial = uint64(len(found.Partial)), found.Partial[:min(len(found.Partial), maxListedPartial)]
 	if whole := found.Whole(); whole != math.MaxInt64 {
+		// The history still has the partial commits that an earlier recovery has reverted.
+		for _, p := range c.where(func(p *piece) bool { return len(p.group.best.Reverted) > 0 }) {
+			whole = min(whole, max(p.group.best.Reverted[0].First-1, 1))
+		}
 		s.UndoRevision, s.UncheckedRevision = whole, found.Unchecked
 	}
 	if found.Unchecked == 0 {

@@ -273,9 +273,6 @@ func (c *clusterPlan) rebuild(in inputs) (err error) {
 	if in.forced {
 		r.Incarnation = 1 + rand.Uint64N(math.MaxUint64)
 	}
-	if c.summary.Reverted.GetCount() > 0 {
-		r.Writes = int64(len(c.pieces))
-	}
 	for _, s := range c.members {
 		for _, id := range slices.Concat(s.Placement.Voters, s.Placement.NonVoting, s.Placement.Removed) {
 			r.NextReplica = max(r.NextReplica, id+1)
@@ -335,16 +332,15 @@ func (c *clusterPlan) order(s *survivor) *kvdpb.ClusterOrder {
 			o.NonVoting[r.Replica] = other.host
 		}
 	}
-	for i, p := range c.pieces {
+	for _, p := range c.pieces {
 		if p.Source != s.host {
 			continue
 		}
 		r := p.rebuild()
-		switch {
-		case len(r.Revert) > 0:
-			r.Revision = c.revision - int64(i) // the shards do not share sub-revisions
-		case c.audited:
-			r.Revision = c.revision // the next audit must not miss the commits that this one has removed
+		if c.audited {
+			// Even a shard that reverts nothing continues there. Otherwise the next audit would
+			// find that it lacks the commits that this one has reverted.
+			r.Revision = c.revision
 		}
 		o.Rebuilds = append(o.Rebuilds, r)
 	}
