@@ -161,6 +161,9 @@ func (r *round) forceNewCluster(log *history.Log) {
 	}
 	r.Note("OPERATION force-new-cluster on %s", survivor.Name)
 	survivor.Flags, survivor.mayExit = append(survivor.Flags, "--force-new-cluster"), false
+	if r.has(oldLevelFeature) || r.has(previousLevelFeature) {
+		survivor.Flags = append(survivor.Flags, "--force-partial=keep") // an idle shard cannot be checked below level 11
+	}
 	survivor.Start()
 	r.until(recoveryTimeout, "the forced cluster serves", func(ctx context.Context) error {
 		got, err := survivor.cli.Txn(ctx).Then(clientv3.OpGet(traffic.Begin, clientv3.WithPrefix()), clientv3.OpPut("forced", "")).Commit()
