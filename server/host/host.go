@@ -100,7 +100,7 @@ func Open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc
 	h.Log = cmp.Or(cfg.Logger, zap.NewNop())
 	// The peer port opens before the Raft log, so that a port conflict is reported early.
 	for _, step := range []func(context.Context) error{
-		h.openDirectory, h.openEngine, h.installRecovery, h.forceNewCluster, h.openMesh, h.openRaft, h.openTracing,
+		h.openDirectory, h.openEngine, h.installRecovery, h.forceNewCluster, h.prepareRestored, h.openMesh, h.openRaft, h.openTracing,
 	} {
 		if err := step(ctx); err != nil {
 			h.Close()

@@ -100,6 +100,19 @@ func (h *Host) installRecovery(context.Context) error {
 	})
 }
 
+// prepareRestored lets a member that awaits a recovery know its peers and users.
+func (h *Host) prepareRestored(context.Context) error {
+	if !h.Restored {
+		return nil
+	}
+	return h.withLogs(func(disk *forcenew.Disk) error {
+		if disk.Logs == nil {
+			return fmt.Errorf("the data directory has the file %s, but no data: restore the volume, or delete the file", forcenew.RestoredFile)
+		}
+		return disk.ApplyCommittedState()
+	})
+}
+
 // forcedFile exists in the data directory while the member is started with --force-new-cluster.
 const forcedFile = "force-new-cluster.used"
 

@@ -79,11 +79,7 @@ func (cfg Config) plan(ctx context.Context) (*Plan, error) {
 		return nil, errors.New("this member has no data of the cluster: " + otherWays)
 	}
 	own := all[0]
-	var urls []string
 	others := slices.DeleteFunc(peersOf(own.State), func(m *kvdpb.Member) bool { return m.Id == cfg.Member })
-	for _, m := range others {
-		urls = append(urls, m.PeerUrls...)
-	}
 	switch {
 	case cfg.Repeated && len(others) > 0:
 		return nil, ErrGrown
@@ -93,11 +89,7 @@ func (cfg Config) plan(ctx context.Context) (*Plan, error) {
 		return nil, fmt.Errorf("%w: start this member briefly without the flag so that it installs the snapshot, "+
 			"then force the new cluster again", multiraft.ErrUnrecovered)
 	}
-	// Two clusters would continue the same history.
-	if running, err := joining.IsRunning(ctx, cfg.Flags, cfg.Identity.Cluster, urls); running {
-		return nil, fmt.Errorf("another member of the cluster is running at one of %s: "+
-			"stop it permanently first, or start this member without --force-new-cluster", strings.Join(urls, ", "))
-	} else if err != nil {
+	if err := cfg.checkStopped(ctx, others); err != nil {
 		return nil, err
 	}
 	in := inputs{surveys: []*kvdpb.SurveyResponse{{Member: cfg.Member, Clusters: all}}, isLost: func(*kvdpb.Member) bool { return true }, forced: true}
@@ -112,6 +104,24 @@ func (cfg Config) plan(ctx context.Context) (*Plan, error) {
 		return nil, err
 	}
 	return p, cfg.checkComplete(p.clusters[0])
+}
+
+// checkStopped fails if another member responds, because two clusters would then continue the same
+// history.
+func (cfg Config) checkStopped(ctx context.Context, others []*kvdpb.Member) error {
+	var urls []string
+	for _, m := range others {
+		urls = append(urls, m.PeerUrls...)
+	}
+	if len(urls) == 0 {
+		return nil
+	}
+	running, err := joining.IsRunning(ctx, cfg.Flags, cfg.Identity.Cluster, urls)
+	if running {
+		return fmt.Errorf("another member of the cluster is running at one of %s: "+
+			"stop it permanently first, or start this member without --force-new-cluster", strings.Join(urls, ", "))
+	}
+	return err
 }
 
 func hasUninstalledSnapshot(r *kvdpb.ReplicaSurvey) bool {

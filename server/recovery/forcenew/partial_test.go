@@ -42,7 +42,9 @@ func audit(t *testing.T, ends ...end) (partial []int64) {
 		for _, cmd := range e.log {
 			c, revision, err := txns.noteCommand(cmd)
 			require.NoError(t, err)
-			r.Revision = max(r.Revision, revision)
+			if revision != 0 {
+				r.Revision = txns[string(txnID)].Revision
+			}
 			if steps := c.GetTransactions(); len(steps.GetPrepares())+len(steps.GetDecisions()) > 0 {
 				r.Prepared[string(txnID)] = len(steps.Prepares) > 0
 			}

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/feature/tenant/groups"
 	"github.com/kvd-io/kvd/internal/diskutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
@@ -205,6 +206,47 @@ func (d *Disk) Install(o *kvdpb.RecoveryOrder) error {
 		return err
 	}
 	return errors.Join(remove(d.path(Committed)), d.Discard())
+}
+
+// ApplyCommittedState applies the committed entries in the log of the host cluster's placement
+// group to its store, before Raft starts. A member that is paused from its start knows its peers
+// and users only from that store, which a volume snapshot leaves behind the log.
+func (d *Disk) ApplyCommittedState() (err error) {
+	l := d.cluster(groups.HostCluster, d.Member)
+	started, err := d.Logs.Replicas()
+	if err != nil {
+		return err
+	}
+	group := l.group(placement.Shard)
+	log, err := d.Logs.Log(group, started[group])
+	if err != nil {
+		return err
+	}
+	store, err := d.Engine.Open(filepath.Join(l.dir, joining.PlacementDir))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	var index uint64
+	p, err := placement.Foresee(placement.NewStorage(store), func(after uint64, fn func([]byte) error) error {
+		return d.Logs.Entries(group, started[group], after, func(e multiraft.Entry) error {
+			if e.Index > log.Commit {
+				return nil
+			}
+			index = e.Index
+			return fn(e.Cmd)
+		})
+	})
+	if errors.Is(err, multiraft.ErrUnrecovered) || err == nil && index == 0 {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	state, err := clusterstate.StateFromProto(p)
+	if err != nil {
+		return err
+	}
+	return placement.Install(placement.NewStorage(store), state, index)
 }
 
 // endRestore lets members that were restored from different times connect to each other again.

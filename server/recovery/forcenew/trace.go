@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/crossshard"
@@ -27,7 +30,7 @@ func (d *Disk) Trace(ctx context.Context, req *kvdpb.TraceRequest) (*kvdpb.Trace
 	}
 	resp, txns := &kvdpb.TraceResponse{}, traces{}
 	for _, shard := range slices.Sorted(maps.Keys(req.Replicas)) {
-		end, err := l.trace(shard, req.Replicas[shard], txns)
+		end, err := l.trace(ctx, shard, req.Replicas[shard], txns)
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", shard, err)
 		}
@@ -56,7 +59,7 @@ func (d *Disk) Trace(ctx context.Context, req *kvdpb.TraceRequest) (*kvdpb.Trace
 
 // trace adds the cross-shard transactions in a replica's store and log to txns. Like the survey, it
 // describes only the store if the log cannot be read.
-func (l local) trace(shard, replica uint64, txns traces) (end *kvdpb.ShardTrace, _ error) {
+func (l local) trace(ctx context.Context, shard, replica uint64, txns traces) (end *kvdpb.ShardTrace, _ error) {
 	var s *storedShard
 	read := func() (err error) {
 		if s, err = l.readStore(shard, replica); err != nil {
@@ -76,7 +79,7 @@ func (l local) trace(shard, replica uint64, txns traces) (end *kvdpb.ShardTrace,
 		if err := read(); err != nil {
 			return err
 		}
-		return l.traceLog(shard, replica, s, end, txns)
+		return l.traceLog(ctx, shard, replica, s, end, txns)
 	})
 	if err != nil {
 		if err := read(); err != nil {
@@ -91,15 +94,18 @@ func (l local) trace(shard, replica uint64, txns traces) (end *kvdpb.ShardTrace,
 }
 
 // traceLog reads a replica's log, and advances s to its end.
-func (l local) traceLog(shard, replica uint64, s *storedShard, end *kvdpb.ShardTrace, txns traces) error {
+func (l local) traceLog(ctx context.Context, shard, replica uint64, s *storedShard, end *kvdpb.ShardTrace, txns traces) error {
 	log, err := l.Logs.Log(l.group(shard), replica)
 	if err != nil {
 		return err
 	}
-	var first, merged int64
+	var first, sealed, merged int64
 	err = l.Logs.Retained(l.group(shard), replica, func(cmd []byte) error {
 		c, revision, err := txns.noteCommand(cmd)
-		first, merged = cmp.Or(first, revision), max(merged, c.GetAbsorbChunk().GetSeal().GetRevision())
+		first, sealed = cmp.Or(first, revision), cmp.Or(c.GetAbsorbChunk().GetSeal().GetRevision(), sealed)
+		if c.GetAbsorb() != nil {
+			merged = max(merged, cmp.Or(sealed, s.LastRevision), s.Absorbing.GetSeal().GetRevision())
+		}
 		if split := c.GetSplit(); split != nil {
 			end.Children = append(end.Children, split.Child.GetShard())
 		}
@@ -109,16 +115,39 @@ func (l local) traceLog(shard, replica uint64, s *storedShard, end *kvdpb.ShardT
 		return err
 	}
 	end.Whole = log.Whole && merged == 0
+	var horizon int64
 	// The first commits of a shard that was split off or restored are in another log.
-	horizon := merged
 	if !log.Whole || s.Desc.GetParent() != 0 || s.Desc.GetRestored() {
-		horizon = max(merged, min(s.LastRevision, cmp.Or(first, s.LastRevision)))
+		err = l.Engine.Inspect(l.store(shard, replica), func(store *mvcc.Store) (err error) {
+			horizon, err = lastWrite(ctx, store, min(s.LastRevision, cmp.Or(first, math.MaxInt64)-1))
+			return err
+		})
+		if err != nil {
+			return err
+		}
 	}
-	end.Horizon = &horizon
+	end.Horizon = new(max(horizon, merged))
 	return l.Logs.Commands(l.group(shard), replica, s.applied, func(cmd []byte) error {
 		_, err := s.Foresee(cmd)
 		return err
 	})
+}
+
+// lastWrite returns an upper bound for the revisions up to limit at which a store has a change. A
+// commit that has changed nothing there leaves nothing to revert.
+func lastWrite(ctx context.Context, store *mvcc.Store, limit int64) (last int64, err error) {
+	sn := store.NewSnapshot()
+	defer sn.Close()
+	floor := max(sn.CompactRevision(), 1)
+	for step := int64(1); limit > floor && last == 0 && err == nil; step *= 2 {
+		from := max(limit-step, floor) + 1
+		_, err = sn.Events(ctx, keyspace.All(), from, limit, 0, func(rev, _ int64, _ *mvccpb.KeyValue, _ bool) bool {
+			last = rev
+			return true
+		})
+		limit = from - 1
+	}
+	return cmp.Or(last, limit), err
 }
 
 // traces holds what some logs and stores show of each cross-shard transaction, by ID.
@@ -140,7 +169,8 @@ func (all traces) add(x *kvdpb.TxnTrace) {
 }
 
 // noteCommand adds the transaction steps in a logged command. It returns the command, unless it is
-// a batch of writes, and the highest revision that it applies.
+// a batch of writes. If the command applies revisions, it also returns the one from which on its
+// transactions are known.
 func (all traces) noteCommand(cmd []byte) (c *kvdpb.ShardCommand, revision int64, _ error) {
 	if command.IsBatch(cmd) {
 		var batch command.Batch
@@ -148,7 +178,7 @@ func (all traces) noteCommand(cmd []byte) (c *kvdpb.ShardCommand, revision int64
 			return nil, 0, err
 		}
 		for _, t := range batch.Txns {
-			revision = t.Revision
+			revision = cmp.Or(revision, t.Revision)
 			if len(t.Record) == 0 {
 				continue
 			}
@@ -171,7 +201,9 @@ func (all traces) noteCommand(cmd []byte) (c *kvdpb.ShardCommand, revision int64
 	}
 	for _, d := range steps.GetDecisions() {
 		all.add(&kvdpb.TxnTrace{Id: d.Txn, Revision: d.Revision, Applied: d.Revision != 0, Discarded: d.Revision == 0})
-		revision = max(revision, d.Revision)
+		if d.Revision != 0 { // the log may begin after the part, which lists the participants
+			revision = cmp.Or(revision, all[string(d.Txn)].FirstRevision, d.Revision+1)
+		}
 	}
 	for _, r := range steps.GetAborts() {
 		all.noteRecord(r)
