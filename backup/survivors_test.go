@@ -165,7 +165,8 @@ func TestSnapshotIsExactForShardsThatHaveQuorum(t *testing.T) {
 func TestSnapshotReportsWritesThatItOmitsFromShardWithQuorum(t *testing.T) {
 	owner := newSurvivor(t)
 	owner.commitAnchor()
-	c := connect(t, newSurvivor(t).only(left), owner.put(right, 6, "x").only(right))
+	owner.write(right, command.Txn{Revision: 6, Effects: []mvcc.Effect{{Key: userKey("z"), Value: []byte("w"), Create: 5, Version: 2}}})
+	c := connect(t, newSurvivor(t).only(left), owner.only(right))
 	c.current, c.owners = 6, owner.replicas
 	f := c.mustSave()
 	require.Contains(t, f.Version(), crossshard.OmittedWrites.Label(4))
