@@ -49,9 +49,9 @@
 //  3. The best replicas are pinned, including the entries that they have not applied (see
 //     raft_tail.go). The members then list the cross-shard commits that they know.
 //  4. If a transaction is committed, its prepared writes are included. If a replica has not
-//     received its writes for such a transaction, the rows of all shards end before that
-//     transaction, because later writes may depend on it. If the history before it is compacted,
-//     all rows are saved.
+//     received its writes for such a transaction, the transaction's rows are left out (see
+//     crossshard.Survivors.Audit). If a later write has changed one of its keys, the rows of all
+//     shards end before it instead. If the history before it is compacted, all rows are saved.
 //
 // A partial transaction can be overlooked only if a member no longer knows the commits that another
 // shard's replica has not reached (see crossshard.Ledger). The file's version names each of these

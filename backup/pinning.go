@@ -50,6 +50,7 @@ type pinned struct {
 	// defect describes how a snapshot without quorum may be incomplete (see
 	// crossshard.SnapshotDefect). It is empty if no problem is known.
 	defect string
+	omission
 }
 
 func (p *pinned) close() {

@@ -49,6 +49,9 @@ func (r *storeReader) readShard(ctx context.Context, shard uint64, src source) e
 		if bytes.Compare(it.key, rest.End) >= 0 {
 			return errSpanEnd
 		}
+		if omitted, err := r.omits(it, f.key); omitted {
+			return err
+		}
 		if ok, err := f.take(it); !ok || err != nil {
 			return err
 		}

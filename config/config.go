@@ -114,6 +114,10 @@ type Config struct {
 	MaxLearners int
 	// ForceNewCluster starts a single-member cluster from the data directory.
 	ForceNewCluster bool
+	// Restarted is set instead of ForceNewCluster when the member restarts within its process.
+	Restarted bool
+	// ForcePartial is what ForceNewCluster does if partial transactions cannot be reverted exactly.
+	ForcePartial string
 	// BumpRevision is the amount by which ForceNewCluster raises and compacts the revision. If it
 	// is negative, the new revision follows the clock.
 	BumpRevision int64
@@ -277,6 +281,7 @@ func Default() *Config {
 		SnapshotCount:               defaultSnapshotCount,
 		SnapshotCatchUpEntries:      defaultCatchUpEntries,
 		BumpRevision:                -1,
+		ForcePartial:                "refuse",
 		HeartbeatInterval:           100 * time.Millisecond,
 		ElectionTimeout:             time.Second,
 		InitialElectionTickAdvance:  true,

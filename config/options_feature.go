@@ -38,6 +38,9 @@ func (c *Config) featureOptions() []option {
 		{name: "bump-revision", group: groupUnsafe, value: integer(&c.BumpRevision),
 			usage: "With --force-new-cluster, raise the revision by this much and compact it, so that clients with watches list their " +
 				"keys again. With -1, the new revision follows the clock, as after a restore. With 0, such clients can miss changes."},
+		{name: "force-partial", group: groupUnsafe, value: oneOf(&c.ForcePartial, "refuse", "rewind", "keep"),
+			usage: "What --force-new-cluster does if partial transactions cannot be reverted exactly. 'refuse' changes nothing, " +
+				"'rewind' reverts all writes after the last whole revision, and 'keep' serves the data as it is."},
 		{name: "unsafe-no-fsync", group: groupUnsafe, value: boolean(&c.UnsafeNoFsync),
 			usage: "Disable fsync of the raft log. A process crash loses no data, but a machine crash or power loss can."},
 	}

@@ -2,7 +2,6 @@ package multiraft
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 )
@@ -14,24 +13,16 @@ type group struct {
 	changeID          uint64
 	voters, nonVoting map[uint64]string
 	removed           map[uint64]bool
-	// named holds every replica that appears in the snapshot or in a membership change, even a
-	// rejected one.
-	named map[uint64]bool
 }
 
 // newGroup returns a group that starts from the membership m. Pass a snapshot's membership, or an
 // empty membership to replay a log from its first entry.
 func newGroup(m raftpb.Membership) *group {
 	g := &group{changeID: m.ConfigChangeId, voters: map[uint64]string{}, nonVoting: map[uint64]string{},
-		removed: map[uint64]bool{}, named: map[uint64]bool{}}
+		removed: map[uint64]bool{}}
 	maps.Copy(g.voters, m.Addresses)
 	maps.Copy(g.nonVoting, m.NonVotings)
 	maps.Copy(g.removed, m.Removed)
-	for _, list := range []map[uint64]string{m.Addresses, m.NonVotings} {
-		for id := range list {
-			g.named[id] = true
-		}
-	}
 	return g
 }
 
@@ -46,7 +37,6 @@ func (g *group) membership() raftpb.Membership {
 // apply applies the membership change of the log entry at index, unless Dragonboat would reject it.
 func (g *group) apply(cc *raftpb.ConfigChange, index uint64) {
 	id := cc.ReplicaID
-	g.named[id] = true
 	if !cc.Initialize && cc.ConfigChangeId != g.changeID {
 		return
 	}
@@ -89,20 +79,4 @@ func (g *group) has(address string) bool {
 		}
 	}
 	return false
-}
-
-// alone returns the membership changes that make the given replica the only replica of the group.
-// The changes are valid for any membership. They therefore work even if the membership that g has
-// computed from the log differs from Dragonboat's.
-func (g *group) alone(replica uint64) []raftpb.ConfigChange {
-	var changes []raftpb.ConfigChange
-	if address, follows := g.nonVoting[replica]; follows {
-		changes = append(changes, raftpb.ConfigChange{Type: raftpb.AddNode, ReplicaID: replica, Address: address, Initialize: true})
-	}
-	for _, other := range slices.Sorted(maps.Keys(g.named)) {
-		if other != replica {
-			changes = append(changes, raftpb.ConfigChange{Type: raftpb.RemoveNode, ReplicaID: other, Initialize: true})
-		}
-	}
-	return changes
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 
@@ -80,8 +79,6 @@ type Log struct {
 	Whole bool
 	// Member is true if the replica is in its group's membership at the end of the log.
 	Member bool
-	// Others is true if the group has more than one replica at the end of the log.
-	Others bool
 	// Commit is the saved commit index, and Term the highest term that the replica has seen.
 	Commit, Term uint64
 	// LogHistory is a pointer, so that Log stays comparable.
@@ -144,7 +141,6 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 	_, votes := log.group.voters[replica]
 	_, follows := log.group.nonVoting[replica]
 	log.Member = votes || follows
-	log.Others = len(log.group.voters)+len(log.group.nonVoting) > 1
 	return log, nil
 }
 
@@ -233,49 +229,9 @@ func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) 
 	}
 }
 
-// Survivor names a replica that [Logs.Survive] turns into the only replica of its group.
-type Survivor struct {
-	Shard, Replica uint64
-	// Commands are state machine commands that are appended as the log's last entries.
-	Commands [][]byte
-}
-
-// survivorClient and survivorKey are the client ID and proposal key in the log entries of
-// Survivor.Commands. Dragonboat requires nonzero values.
-const survivorClient, survivorKey = 1, 1
-
-// Survive turns each of the given replicas into the only replica of its group. It commits their
-// whole logs and appends the removal of all other replicas, atomically for all survivors.
-//
-// The other replicas must be permanently lost. If a quorum of them still runs, the group diverges.
-func (l *Logs) Survive(survivors []Survivor) error {
-	all := make([]logstore.Extension, 0, len(survivors))
-	for _, s := range survivors {
-		log, err := l.Log(s.Shard, s.Replica)
-		if err != nil {
-			return err
-		}
-		if !log.Member {
-			return fmt.Errorf("multiraft: replica %d is not part of shard %d", s.Replica, s.Shard)
-		}
-		x := logstore.Extension{Shard: s.Shard, Replica: s.Replica}
-		for _, cc := range log.group.alone(s.Replica) {
-			cmd, err := cc.Marshal()
-			if err != nil {
-				return fmt.Errorf("multiraft: encoding a change of membership: %w", err)
-			}
-			x.Entries = append(x.Entries, raftpb.Entry{Type: raftpb.ConfigChangeEntry, Cmd: cmd})
-		}
-		for _, cmd := range s.Commands {
-			x.Entries = append(x.Entries, raftpb.Entry{
-				Type: raftpb.EncodedEntry, Key: survivorKey, ClientID: survivorClient, SeriesID: client.NoOPSeriesID,
-				Cmd: append([]byte{plainPayload}, cmd...),
-			})
-		}
-		all = append(all, x)
-	}
-	return l.store.Extend(all)
-}
+// ForgetLineage deletes what this member knows about the history of all members' logs. It is for a
+// recovery after which no Raft group continues from its old log.
+func (l *Logs) ForgetLineage() error { return l.store.ForgetLineage() }
 
 // Reset makes a replica's log continue after a snapshot with the given index, term and membership.
 // The index must be beyond the log's end, and the state machine must durably hold the state of that

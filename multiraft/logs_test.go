@@ -9,10 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// After Survive, a replica continues alone with its whole log, whether it was a voter or a learner,
-// and whether or not its log was truncated. The membership that Log computes must match
-// Dragonboat's.
-func TestOfflineLogRecoveryMakesReplicaTheSoleVoter(t *testing.T) {
+// The membership that Log computes must match Dragonboat's, for a voter and for a learner, and
+// whether or not the log was truncated.
+func TestStoppedReplicasLogShowsItsCommandsAndMembership(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.group(2, 2)
@@ -47,7 +46,7 @@ func TestOfflineLogRecoveryMakesReplicaTheSoleVoter(t *testing.T) {
 	for shard, group := range groups {
 		log, err := logs.Log(shard, 3)
 		require.NoError(t, err)
-		require.True(t, log.Member && log.Others)
+		require.True(t, log.Member)
 		require.Equal(t, shard == 2, log.Whole)
 		require.Equal(t, group.ConfigChangeID, log.group.changeID)
 		require.ElementsMatch(t, slices.Collect(maps.Keys(group.Voters)), slices.Collect(maps.Keys(log.group.voters)))
@@ -60,33 +59,7 @@ func TestOfflineLogRecoveryMakesReplicaTheSoleVoter(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, empty.Last)
 	require.False(t, empty.Member)
-
-	// One invalid survivor makes the whole call fail without effect.
-	require.ErrorContains(t, logs.Survive([]Survivor{{Shard: 1, Replica: 3}, {Shard: 9, Replica: 3}}), "is not part of shard 9")
-	log, err := logs.Log(1, 3)
-	require.NoError(t, err)
-	require.True(t, log.Others)
-	require.NoError(t, logs.Survive([]Survivor{{Shard: 1, Replica: 3, Commands: [][]byte{[]byte("last word")}}, {Shard: 2, Replica: 3}}))
-	log, err = logs.Log(2, 3)
-	require.NoError(t, err)
-	require.True(t, log.Member && !log.Others)
 	require.NoError(t, logs.Close())
-
-	last.start()
-	last.run(ReplicaConfig{Shard: 1})
-	last.run(ReplicaConfig{Shard: 2})
-	c.propose(1, "alone")
-	c.propose(2, "alone")
-	c.converged(1, append(slices.Clone(want), "last word", "alone"), last)
-	c.converged(2, append(slices.Clone(want), "alone"), last)
-	for shard := uint64(1); shard <= 2; shard++ {
-		m, err := last.host.Membership(c.ctx(), shard)
-		require.NoError(t, err)
-		require.Equal(t, map[uint64]uint64{3: 3}, m.Voters)
-		require.Empty(t, m.NonVoting)
-		// A new replica can be added to the group again, under a new replica ID.
-		require.NoError(t, last.host.AddNonVoting(c.ctx(), shard, 4, 1, m.ConfigChangeID))
-	}
 }
 
 // A log is truncated at a snapshot, whose index can exceed the applied index because state machines
@@ -162,11 +135,4 @@ func TestMembershipReplayIgnoresInvalidChanges(t *testing.T) {
 	change(raftpb.RemoveNode, 1, "", g.changeID, false)
 	change(raftpb.RemoveNode, 3, "", g.changeID, false) // the last voter
 	require.Equal(t, map[uint64]string{3: "c"}, g.voters)
-
-	follows := newGroup(raftpb.Membership{Addresses: map[uint64]string{1: "a"}, NonVotings: map[uint64]string{5: "e"}, Removed: map[uint64]bool{2: true}})
-	for _, cc := range follows.alone(5) {
-		follows.apply(&cc, 100)
-	}
-	require.Equal(t, map[uint64]string{5: "e"}, follows.voters)
-	require.Empty(t, follows.nonVoting)
 }

@@ -32,7 +32,7 @@ func startRuns(ctx context.Context, cfg *config.Config, restart *recovery.Restar
 	for {
 		if restart != nil && cfg.ForceNewCluster { // the flag applies only to the start of the process
 			cfg = new(*cfg)
-			cfg.ForceNewCluster = false
+			cfg.ForceNewCluster, cfg.Restarted = false, true
 		}
 		m, err := startRun(ctx, cfg, restart != nil && restart.Paused)
 		if !errors.As(err, &restart) {

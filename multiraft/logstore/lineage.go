@@ -103,6 +103,11 @@ func (s *Store) openLineage() error {
 	return nil
 }
 
+// ForgetLineage durably deletes the stored table. The store must have been opened without one.
+func (s *Store) ForgetLineage() error {
+	return s.db.DeleteRange([]byte{kindLineage}, []byte{kindLineage + 1}, pebble.Sync)
+}
+
 // takePosition commits a write that has no effect, and returns its Pebble sequence number. The
 // lineage table uses that number as a position in the log.
 func takePosition(db *pebble.DB, commit func(*pebble.Batch) error) (uint64, error) {

@@ -62,6 +62,7 @@ type View struct {
 	// historyFloor is the oldest revision that replicas keep, and times holds the revision
 	// timestamps. See history.go.
 	historyFloor int64
+	lastRecovery *kvdpb.PlacementState_LastRecovery
 	times        Times
 	backup       *kvdpb.NoteBackup
 	limits       []*kvdpb.Limit
@@ -180,6 +181,7 @@ func (s *State) View(old *View, index uint64) *View {
 		origin:          s.origin,
 		rollback:        s.rollback,
 		historyFloor:    s.historyFloor,
+		lastRecovery:    s.lastRecovery,
 		times:           s.times,
 		backup:          s.backup,
 		limits:          s.limits,

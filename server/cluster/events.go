@@ -61,7 +61,7 @@ func (c *Cluster) RecordStart() {
 	switch {
 	case c.Identity.Fresh && c.Identity.Restored:
 		c.Events.RecordProcess(&kvdpb.ClusterEvent{Message: name + " was restored from a snapshot"})
-	case !c.Identity.Fresh && c.Config.ForceNewCluster:
+	case c.Host.Forced:
 		c.Events.RecordProcess(&kvdpb.ClusterEvent{
 			Message: name + " was started with --force-new-cluster", Warning: true,
 			Reason: "any other members were removed, and writes that only they had are lost",

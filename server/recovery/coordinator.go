@@ -42,7 +42,7 @@ type handler = func(context.Context, *kvdpb.RecoverRequest) (*kvdpb.RecoverRespo
 // serve validates a request, and runs one handler at a time within this run.
 func (n *Node) serve(handle handler) handler {
 	return func(ctx context.Context, req *kvdpb.RecoverRequest) (*kvdpb.RecoverResponse, error) {
-		if len(req.Lost) == 0 || slices.Contains(req.Lost, "") {
+		if len(req.Lost) == 0 && !n.losesNoMember() || slices.Contains(req.Lost, "") {
 			return nil, status.Error(codes.InvalidArgument, "kvd: --lost needs the names of the lost members, separated by commas")
 		}
 		ctx, leave, err := n.enter(ctx)
@@ -93,8 +93,10 @@ func (n *Node) preview(ctx context.Context, req *kvdpb.RecoverRequest) (*kvdpb.R
 	if err != nil {
 		return nil, err
 	}
-	n.audit(ctx, p)
-	return &kvdpb.RecoverResponse{Plan: p.Summary}, ctx.Err()
+	if err := n.audit(ctx, p, req); err != nil {
+		return nil, err
+	}
+	return &kvdpb.RecoverResponse{Plan: p.Summary}, nil
 }
 
 // report says how far a committed recovery has got.
@@ -200,9 +202,11 @@ func (n *Node) commit(ctx context.Context, req *kvdpb.RecoverRequest) (_ *kvdpb.
 		broadcast(ctx, n, idsOf(running), callPause, &kvdpb.PauseRequest{Lost: idsOf(p.Summary.Lost)})
 		return &kvdpb.RecoverResponse{Phase: kvdpb.RecoverResponse_PAUSING, WaitingFor: forcenew.Names(running, ", ")}, nil
 	}
-	n.audit(ctx, p)
-	if ctx.Err() != nil {
-		return nil, ctx.Err() // the plan would lack its warnings about partial transactions
+	if err := n.audit(ctx, p, req); err != nil {
+		return nil, err
+	}
+	if err := checkConsent(p, req); err != nil {
+		return nil, err
 	}
 	return n.prepareAll(ctx, p, pauses, req.Lost)
 }

@@ -82,6 +82,9 @@ func New(h *host.Host, paused bool) (n *Node, err error) {
 	if n.mu.committed, err = forcenew.ReadOrder(n.disk.Dir, forcenew.Installed); err != nil {
 		return nil, err
 	}
+	if h.Restored {
+		n.mu.committed = nil // that recovery is older than the snapshot
+	}
 	if n.mu.prepared, err = forcenew.ReadOrder(n.disk.Dir, forcenew.Prepared); err != nil {
 		return nil, err
 	}
@@ -92,6 +95,9 @@ func New(h *host.Host, paused bool) (n *Node, err error) {
 			zap.String("members", forcenew.Names(n.mu.prepared.Plan.Survivors, ",")))
 	case paused:
 		n.pause, err = datadir.NewIncarnation()
+	case h.Restored:
+		n.pause, err = datadir.NewIncarnation()
+		n.log.Warn("the data directory has the file " + forcenew.RestoredFile + ": start all members, and run kvctl recover")
 	default:
 		err = n.disk.Discard() // a crash may have interrupted Prepare
 	}
@@ -264,7 +270,7 @@ func (n *Node) awaitOutcome() {
 	for timeutil.Sleep(n.ctx, pollInterval) {
 		n.mu.Lock()
 		o, lost := n.mu.prepared, n.mu.lost
-		if o == nil && !n.mu.building && time.Since(n.mu.renewed) > n.scaled(pauseTimeout) {
+		if o == nil && !n.disk.Restored && !n.mu.building && time.Since(n.mu.renewed) > n.scaled(pauseTimeout) {
 			n.log.Warn("the recovery was interrupted before it changed anything")
 			n.restartLocked(false)
 		}

@@ -5,11 +5,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 var preparedMembers = []string{"m1", "m2", "m3"}
@@ -26,14 +23,10 @@ func TestVolumeRestoreAndCAReplacementWorkWithTLSAndAuth(t *testing.T) {
 	p.serve(t, "", preparedMembers...)
 	p.sh.run(t, "kvctl cert add-user prod app --readwrite /app/; kvctl put /app/early v")
 
-	// Choose the point in time that the salvage step restores. History records write times only to
-	// within a second, so no write may happen within a second of that time.
-	before := time.Now().Add(2 * time.Second).Truncate(time.Second)
-	require.Eventually(t, func() bool { return time.Since(before) > time.Second }, testcluster.Timeout, 10*time.Millisecond)
 	p.snapshotVolumes(t)
 
 	p.continueFromOneMember(t)
-	p.salvage(t, before)
+	p.recoverFromAllVolumes(t)
 	p.replaceCAs(t)
 }
 
@@ -74,7 +67,7 @@ func (p *prepared) restoreVolumes(t *testing.T) {
 	p.sh.run(t, "for m in m1 m2 m3; do rm -r prod/members/$m/data; tar -C prod/members/$m -xf $m.tar; done")
 }
 
-// continueFromOneMember runs the procedure "Restore from volume snapshots" in docs/recovery.md.
+// continueFromOneMember forces a new cluster from the newest volume snapshot.
 func (p *prepared) continueFromOneMember(t *testing.T) {
 	p.restoreVolumes(t)
 	newest := p.start("", "m1")
@@ -94,26 +87,15 @@ func (p *prepared) continueFromOneMember(t *testing.T) {
 	p.check(t, "prod", "/app/early", "/app/late")
 }
 
-// salvage runs the procedure "Salvage keys from mismatched volume snapshots" in docs/recovery.md.
-func (p *prepared) salvage(t *testing.T, before time.Time) {
+// recoverFromAllVolumes runs the procedure "Restore from volume snapshots" in docs/recovery.md.
+func (p *prepared) recoverFromAllVolumes(t *testing.T) {
 	p.restoreVolumes(t)
-	p.serve(t, "unsafe-no-fsync: true", "m1", "m2")
-	// A member can serve clients before its shards have leaders. Wait for the election, or m3 could
-	// vote for m2, which lacks writes that m1 has applied.
-	root := p.as("prod", "root", "m1")
-	p.sh.retry(t, root+"get '' --prefix --count-only -w fields")
-	p.serve(t, "unsafe-no-fsync: true", "m3")
-	p.sh.run(t, root+"undo '' --prefix --yes --to "+before.Format(time.RFC3339)+"\n"+root+"snapshot save salvaged.db")
-	p.killAll()
-
-	p.sh.run(t, `for m in m1 m2 m3; do
-  setting() { sed -n "s/^$1: //p" prod/members/$m/kvd.yaml; }
-  rm -r prod/members/$m/data
-  kvctl snapshot restore salvaged.db --name $m --data-dir prod/members/$m/data --initial-cluster "$(setting initial-cluster)" \
-    --initial-advertise-peer-urls "$(setting initial-advertise-peer-urls)"
-done`)
-	p.serve(t, "", preparedMembers...)
-	p.check(t, "prod", "/app/early")
+	for _, name := range preparedMembers {
+		p.sh.run(t, "touch prod/members/"+name+"/data/recovery.signal")
+		p.start("", name)
+	}
+	p.sh.retry(t, p.as("prod", "root", "m2")+"recover --yes")
+	p.check(t, "prod", "/app/early", "/app/late")
 }
 
 // replaceCAs runs the procedure "Rotate the CAs" in docs/security.md, and checks that a client can

@@ -78,6 +78,8 @@ var scenarios = []scenario{
 	{name: "backup-rebuild-3", members: 3, shards: 2, together: true, flags: []string{rebuildPorts}, story: rebuildFromBackup},
 	{name: "restored-while-lagging", members: 3, shards: 2, together: true, story: restoreWhileAnotherLags},
 	{name: "forced-from-follower", members: 3, shards: 3, story: forceFromLaggingImage},
+	{name: "recover-damaged", shards: 1, together: true, story: recoverWithDamage},
+	{name: "recover-idle-shard", members: 3, shards: 3, flags: shortLog, story: recoverBesideIdleShard},
 	{name: "salvage", members: 5, shards: 5, story: salvageVolumes},
 	{name: "silent-leader", members: 3, shards: 3, together: true, story: failOverFromSilentLeader},
 	{name: "steady-leader", members: 3, shards: 3, together: true, story: keepLeaderUnderStress},

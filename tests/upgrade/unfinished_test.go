@@ -51,6 +51,7 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		checkContents(t, c, build, f)
 		checkFinished(t, c, build)
 	})
+	t.Run("forced", func(t *testing.T) { checkForced(t, build, f) })
 	late, ok := lateMembers[f.level(t)]
 	if !ok {
 		return
@@ -67,6 +68,31 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		checkFinished(t, c, build)
 	})
 	t.Run("in a later cluster", func(t *testing.T) { checkRejected(t, build, f, late) })
+}
+
+// checkForced forces a new cluster from the member that lacks the last writes and the split. Each
+// transaction must be complete or absent.
+func checkForced(t *testing.T, build steady.Build, f fixture) {
+	c := trio(t, build, f.level(t))
+	f.unpack(t, c.Dir)
+	alone := &cluster.Cluster{Members: c.Members[2:]}
+	alone.Members[0].SetArgs("--listen-peer-urls="+alone.Members[0].PeerURL, "--force-new-cluster")
+	require.NoError(t, alone.StartAll(testcluster.Context(t)))
+	checkRisen(t, alone, build)
+	var streams []stream
+	require.NoError(t, json.Unmarshal([]byte(f.read(t, ".json")), &streams))
+	got, err := testcluster.As(t, alone, "root", "secret").Get(testcluster.Context(t), scratch, clientv3.WithPrefix())
+	require.NoError(t, err)
+	values := map[string]string{}
+	for _, kv := range got.Kvs {
+		values[string(kv.Key)] = string(kv.Value)
+	}
+	require.NotEmpty(t, values)
+	for _, s := range streams {
+		for _, key := range s.Keys {
+			require.Equal(t, values[s.Keys[0]], values[key], "%s must change together with %s", key, s.Keys[0])
+		}
+	}
 }
 
 // checkRejected checks that a new cluster with the same flags rejects a member's old directory.

@@ -360,6 +360,9 @@ func describeGaps(gaps *kvdpb.SnapshotGaps) string {
 	if more := int(gaps.Total) - len(gaps.Gaps); more > 0 {
 		fmt.Fprintf(&text, "  and %d more, which the member's log lists\n", more)
 	}
+	if r := gaps.Reverted; r.GetCount() > 0 {
+		fmt.Fprintf(&text, "Keys that have their earlier values, because only a part of their transaction has survived: %d\n%s", r.Count, output.RevertedKeys(r))
+	}
 	return text.String()
 }
 
