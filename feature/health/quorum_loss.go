@@ -1,13 +1,16 @@
 package health
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/kvd-io/kvd/feature/health/safety"
 	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/internal/textutil"
+	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -29,6 +32,27 @@ type quorumLoss struct {
 func isRemoved(v *clusterstate.View, member uint64) bool {
 	m := v.Peer(member)
 	return m == nil || m.Unlisted
+}
+
+// quorumLoss is like lossOf, but never counts a running member as lost: neither one that is
+// connected in only one direction or rejects this member, nor the successor of a replaced member.
+func (c *Condition) quorumLoss(v *clusterstate.View, groups []safety.Group, up map[uint64]bool) quorumLoss {
+	running := maps.Clone(up)
+	for _, p := range c.cfg.Peers() {
+		refused, _ := errors.AsType[*peer.RefusedError](p.Err)
+		if p.Connected || p.Incoming > 0 || refused != nil && refused.Member == p.Member {
+			running[p.Member] = true
+		}
+	}
+	l := lossOf(v, groups, running)
+	if c.cfg.NewerMembers == nil {
+		return l
+	}
+	if list := c.cfg.NewerMembers(); list != nil {
+		l.down = lossOf(&clusterstate.View{Members: list.Members, Departing: list.Departing}, nil, running).down
+		l.startable = l.down
+	}
+	return l
 }
 
 func lossOf(v *clusterstate.View, groups []safety.Group, up map[uint64]bool) (l quorumLoss) {
@@ -104,7 +128,7 @@ func (j *problemFinder) adviseOnLostCluster(p *kvdpb.Problem) {
 // adviseOnLostShards sets the advice for shards or tenants that have lost quorum.
 func (j *problemFinder) adviseOnLostShards(p *kvdpb.Problem) {
 	loss := j.k.loss
-	if j.to != textutil.HostCluster || len(loss.startable)+len(loss.removed) == 0 {
+	if j.to != textutil.HostCluster || len(loss.down) == 0 || len(loss.startable)+len(loss.removed) == 0 {
 		p.Advice, p.Command = "to see which members hold the replicas, run", j.to.Command("shard list")
 		if j.to != textutil.HostCluster {
 			p.Advice = textutil.ContactHostAdministrator + "; " + p.Advice

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/feature/health/safety"
+	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -65,4 +66,18 @@ func TestRemovedVoterThatIsDownCountsTowardQuorum(t *testing.T) {
 
 	p.Groups[0].Voters = slices.Delete(p.Groups[0].Voters, 2, 3) // m3 is down, and was never promoted
 	require.Equal(t, [2]uint32{2, 3}, count(map[uint64]bool{1: true, 2: true}))
+}
+
+// m2 rejects m1, and m5 has replaced m4 without m1's knowledge.
+func TestRunningMemberIsNeverDeclaredLost(t *testing.T) {
+	member := func(id uint64) *kvdpb.Member { return &kvdpb.Member{Id: id, Name: name(id)} }
+	v := &clusterstate.View{Members: []*kvdpb.Member{member(1), member(2), member(3), member(4)}}
+	c := &Condition{cfg: Config{Peers: func() []peer.Status {
+		return []peer.Status{{Member: 2, Err: &peer.RefusedError{Member: 2}}, {Member: 3, Err: &peer.RefusedError{Member: 2}}, {Member: 5, Incoming: 1}}
+	}}}
+	require.Equal(t, []string{"m3", "m4"}, c.quorumLoss(v, nil, map[uint64]bool{1: true}).down)
+	c.cfg.NewerMembers = func() *kvdpb.MembershipResponse {
+		return &kvdpb.MembershipResponse{Members: []*kvdpb.Member{member(1), member(2), member(3), {Id: 5, Name: "m4"}, member(6)}}
+	}
+	require.Equal(t, []string{"m3", "m6"}, c.quorumLoss(v, nil, map[uint64]bool{1: true}).down)
 }

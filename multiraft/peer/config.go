@@ -108,6 +108,10 @@ type Config struct {
 	// Allowed decides whether a member may connect. The error's text is sent to the rejected
 	// member. Nil allows all members.
 	Allowed func(member uint64) error
+	// OnUnknown is called when Allowed has rejected a member whose data directory belongs to this
+	// incarnation of the cluster, with the peer URLs that the member has announced. It must not
+	// block, and may be nil.
+	OnUnknown func(member uint64, urls []string)
 	// Members returns the cluster's members and their peer URLs. It is used to prevent a member
 	// from impersonating another with its own certificate. Nil accepts any verified certificate.
 	Members func() iter.Seq2[uint64, []string]

@@ -194,6 +194,9 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 		return
 	}
 	status, reason := m.judge(h)
+	if status == statusNotAllowed {
+		m.reportUnknown(conn, h)
+	}
 	if status == statusOK || status == statusBegan {
 		if err := m.certified(conn, h.from); err != nil {
 			status, reason = statusNotAllowed, err.Error()

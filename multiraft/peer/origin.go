@@ -1,8 +1,11 @@
 package peer
 
 import (
+	"crypto/tls"
 	"encoding/binary"
 	"fmt"
+	"net"
+	"slices"
 
 	"github.com/kvd-io/kvd/version"
 )
@@ -49,6 +52,16 @@ func (o origin) differs(other origin) bool {
 // without an ID may have been removed before the cluster got one.
 func (m *Mesh) unrelated(o origin) bool {
 	return o.incarnation != 0 && m.origin().differs(o) && (m.cfg.ForcedFrom == nil || !m.cfg.ForcedFrom(o.incarnation))
+}
+
+// reportUnknown calls Config.OnUnknown if a rejected member has run in this cluster. It omits the
+// plaintext URLs of a member that has connected with TLS, so that they cannot turn off TLS.
+func (m *Mesh) reportUnknown(conn net.Conn, h hello) {
+	_, secure := conn.(*tls.Conn)
+	urls := slices.DeleteFunc(slices.Clone(h.urls), func(u string) bool { return secure && !secured(u) })
+	if m.cfg.OnUnknown != nil && len(urls) > 0 && h.origin.incarnation != 0 && h.origin.incarnation == m.origin().incarnation {
+		m.cfg.OnUnknown(h.from, urls)
+	}
 }
 
 func (o origin) String() string {

@@ -39,7 +39,7 @@ func (h *Host) openMesh(context.Context) error {
 		h.Mesh, err = peer.New(peer.Config{
 			ClusterID: h.Identity.Cluster, MemberID: h.Identity.Member, Incarnation: h.Identity.Incarnation,
 			Listeners: ports, Admit: h.Descriptors.Peer, ClientTLS: clientTLS, RelayedTLS: relayedTLS,
-			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed,
+			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed, OnUnknown: h.Roster.noteCaller,
 			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level,
 			Origin: h.origin, ForcedFrom: h.forcedFrom, Late: h.late,
 			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName},

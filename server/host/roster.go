@@ -27,10 +27,14 @@ type Roster struct {
 	// lineage detects a member whose Raft log was rolled back. It is nil with --unsafe-no-fsync,
 	// because a power loss is then allowed to roll the log back.
 	lineage *lineage.Table
+	// newer is the newest member list that a peer has reported, and callers holds the unknown
+	// members that have tried to connect. See roster_newer.go.
+	newer   atomic.Pointer[kvdpb.MembershipResponse]
+	callers chan caller
 }
 
 func newRoster(cfg *config.Config, id *joining.Identity) *Roster {
-	r := &Roster{cfg: cfg, id: id, confirmed: make(chan struct{})}
+	r := &Roster{cfg: cfg, id: id, confirmed: make(chan struct{}), callers: make(chan caller, maxCallers)}
 	if !cfg.UnsafeNoFsync {
 		r.lineage = lineage.New(id.Member, func(member uint64) bool { return r.view().Removed(member) })
 	}
@@ -62,8 +66,7 @@ func (r *Roster) view() *clusterstate.View {
 // caught up, they include the URLs in --initial-cluster, because all members may have changed
 // addresses while they were stopped.
 func (r *Roster) peerURLs(member uint64) []string {
-	v := r.view()
-	if known := v.Peer(member); known != nil {
+	if known := r.peer(member); known != nil {
 		select {
 		case <-r.confirmed:
 			return known.PeerUrls
@@ -74,7 +77,7 @@ func (r *Roster) peerURLs(member uint64) []string {
 		}
 		return union(known.PeerUrls, r.cfg.InitialPeerURLs(known.Name))
 	}
-	if v.Initialized() {
+	if r.view().Initialized() {
 		return nil
 	}
 	for _, p := range r.id.Peers {
@@ -127,12 +130,9 @@ func (r *Roster) certificateHolders() func() iter.Seq2[uint64, []string] {
 	}
 	return func() iter.Seq2[uint64, []string] {
 		return func(yield func(uint64, []string) bool) {
-			v := r.view()
-			for _, members := range [2][]*kvdpb.Member{v.Members, v.Departing} {
-				for _, member := range members {
-					if !yield(member.Id, member.PeerUrls) {
-						return
-					}
+			for _, member := range r.Members() {
+				if !yield(member.Id, member.PeerUrls) {
+					return
 				}
 			}
 		}
@@ -145,7 +145,7 @@ func (r *Roster) allowed(member uint64) error {
 	switch {
 	case v.Removed(member):
 		return peer.ErrRemoved
-	case v.Initialized() && v.Peer(member) == nil:
+	case v.Initialized() && r.peer(member) == nil:
 		return fmt.Errorf("member %x is not part of the cluster", member)
 	}
 	return nil
