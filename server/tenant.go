@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -47,6 +48,8 @@ type tenantMember struct {
 	caughtUp   chan struct{}
 	// startAPI and stopAPI act only on their first call.
 	startAPI, stopAPI func()
+	// visited is set by the first client connection, and joined once the member has caught up.
+	visited, joined atomic.Bool
 }
 
 // Open implements tenant.Runtime.Open.
@@ -62,6 +65,9 @@ func (f *tenantFactory) open(place tenant.Place) (*tenantMember, error) {
 	h, t := f.HostCluster.Host, place.Record()
 	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
 	id, err := identify(place, raft)
+	if err == nil && id.Fresh && place.MustExist {
+		err = errors.New("it has no Raft log, and this host has not caught up with the host cluster")
+	}
 	if err == nil && id.Fresh { // a new tenant member has two stores: the placement group and one shard
 		err = errors.Join(h.Descriptors.Shard(), h.Descriptors.Shard())
 	}
@@ -168,6 +174,10 @@ func (s *tenantMember) Join(ctx context.Context) error {
 	}
 	s.FollowUpOnRecovery()
 	s.OnClose(s.background.close)
+	s.joined.Store(true)
+	if s.visited.Load() {
+		s.startAPI()
+	}
 	return s.Follow(ctx)
 }
 
@@ -188,7 +198,12 @@ func (s *tenantMember) Follow(ctx context.Context) error {
 
 // Take implements tenant.Member.
 func (s *tenantMember) Take(conn net.Conn, grpc bool) {
-	s.startAPI()
+	s.visited.Store(true)
+	if s.joined.Load() {
+		s.startAPI()
+	} else {
+		s.API.StartWithoutQuorum()
+	}
 	s.API.Take(conn, grpc)
 }
 

@@ -38,7 +38,7 @@ func newTenants(c *cluster.Cluster) (hostComponents, error) {
 	return hostComponents{TLS: clientTLS, Tenants: tenant.New(tenant.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
 		Alive: c.Alive, Overloaded: h.Raft.Overloaded, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
-		Events: c.EventLog, Healthy: c.Fitness.Healthy,
+		Events: c.EventLog, Healthy: c.Fitness.Healthy, Hosts: h.Roster.Members,
 		Read: func(ctx context.Context) error {
 			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
 			return err

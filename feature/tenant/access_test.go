@@ -135,8 +135,8 @@ func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 }
 
 func TestMemberThatStartedWithoutQuorumDoesNotDenyATenant(t *testing.T) {
-	k := &supervisor{}
+	k := newSupervisor(&Config{})
 	require.ErrorContains(t, k.explainUnknown("a"), "without quorum")
-	k.mu.started = true
+	close(k.started)
 	require.ErrorContains(t, k.explainUnknown("a"), "there is no tenant")
 }

@@ -207,13 +207,11 @@ func notFound(name string) error {
 // explainUnknown returns the error for a name that this member cannot route. Until the member has
 // joined the cluster, its list of tenants may be outdated, so the tenant may exist.
 func (k *supervisor) explainUnknown(name string) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.mu.started {
+	if k.isStarted() {
 		return notFound(name)
 	}
-	return status.Error(codes.Unavailable, "kvd: this member serves no tenants, because it has started without quorum: "+
-		"use a member that was not restarted, or restore quorum first; see docs/recovery.md")
+	return status.Error(codes.Unavailable, "kvd: this member does not know the tenant, but it has started without quorum: "+
+		"use another member, or restore quorum first; see docs/recovery.md")
 }
 
 // inactive returns the tenants with the given name that are deleted or being restored, latest purge

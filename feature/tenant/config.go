@@ -32,6 +32,8 @@ type Config struct {
 	TLS *tls.Config
 	// Overloaded reports whether Raft is falling behind.
 	Overloaded func() bool
+	// Hosts returns the newest known list of hosts, which the host cluster's state may lag behind.
+	Hosts func() []*kvdpb.Member
 	// Alive reports whether a host is connected. Conn returns a connection to another host.
 	Alive func(host uint64) bool
 	Conn  func(host uint64) (grpc.ClientConnInterface, error)
@@ -60,6 +62,8 @@ type Place struct {
 	Fail func(error)
 	// Unattended reports whether the tenant member has no client connections.
 	Unattended func() bool
+	// MustExist forbids the creation of a new tenant member, because the record may be outdated.
+	MustExist bool
 }
 
 // Member is this host's member of a tenant.
@@ -73,7 +77,7 @@ type Member interface {
 	// Follow applies the limits and client URLs in the tenant's newest record.
 	Follow(ctx context.Context) error
 	// Take serves a client connection, and closes it afterward. The parameter grpc is true if the
-	// connection carries only gRPC.
+	// connection carries only gRPC. Before Join has returned, only calls that need no quorum work.
 	Take(conn net.Conn, grpc bool)
 	// Tick is called by the supervisor every second, and must not block.
 	Tick()

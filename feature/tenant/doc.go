@@ -16,6 +16,7 @@
 //	domains.go               detecting hosts whose tenant flags differ, or have changed
 //	survey.go, status.go     tenant health, and operations without progress
 //	safety.go                how stopping a host affects the tenants
+//	without_quorum.go        running and saving tenant members on a host that cannot catch up
 //	readiness.go             whether a host has received its tenants' data
 //
 // There is no job queue. The desired state of a tenant is its record in the host cluster's

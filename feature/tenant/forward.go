@@ -113,6 +113,9 @@ func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 		return false
 	}
 	r := l.takingClients()
+	if r == nil && head.Administrator {
+		r = l.withoutQuorum()
+	}
 	if r == nil {
 		l.prioritize()
 		return false

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/kvd-io/kvd/internal/diskutil"
-	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/internal/syncutil"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -38,6 +37,10 @@ type localMember struct {
 	dir         string
 	record      atomic.Pointer[kvdpb.Tenant]
 	clientConns clientConns
+	// newer is the record with the tenant members that other hosts have reported, or nil.
+	newer atomic.Pointer[kvdpb.Tenant]
+	// unjoined is the tenant member from when it is opened until it has caught up.
+	unjoined atomic.Pointer[run]
 
 	// ctx ends when the host stops, or when the tenant's record no longer lists this member. In the
 	// second case, retired is set.
@@ -67,10 +70,11 @@ type localMember struct {
 	}
 }
 
-// run is a serving tenant member, with a context that is canceled when that member stops.
+// run is an open tenant member, with a context that is canceled when that member stops.
 type run struct {
 	Member
-	ctx context.Context
+	ctx    context.Context
+	opened time.Time
 }
 
 func newLocalMember(k *supervisor, t *kvdpb.Tenant, member uint64) *localMember {
@@ -94,9 +98,12 @@ func (l *localMember) log() *zap.Logger {
 func (l *localMember) prioritize() { syncutil.Wake(l.urgent) }
 
 // follow stores the tenant's newest record. If the access settings (name, state, port or CA) have
-// changed, it closes the client connections. The supervisor calls it with its lock held.
+// changed, it closes the client connections. If t no longer lists this member, it retires the
+// member. The supervisor calls it with its lock held.
 func (l *localMember) follow(t *kvdpb.Tenant) {
-	if l.record.Swap(t) != t {
+	if member, _ := clusterstate.TenantMemberOn(t, l.k.cfg.Host); member != l.member {
+		l.retire()
+	} else if l.record.Swap(t) != t {
 		l.clientConns.admitUnder(t.DoorVersion)
 		syncutil.Wake(l.recordChanged)
 	}
@@ -213,8 +220,16 @@ func (l *localMember) runOnce() error {
 	if err != nil {
 		return err
 	}
-	if err = tenantMember.Join(ctx); err == nil {
-		l.serve(&run{tenantMember, ctx})
+	r := &run{tenantMember, ctx, time.Now()}
+	l.unjoined.Store(r)
+	select {
+	case <-ctx.Done():
+	case <-l.k.started:
+		err = tenantMember.Join(ctx)
+	}
+	l.unjoined.Store(nil)
+	if err == nil && ctx.Err() == nil {
+		l.serve(r)
 	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -250,7 +265,9 @@ func (l *localMember) open(ctx context.Context, fail func(error)) (tenantMember 
 	if err := l.makeDir(); err != nil {
 		return nil, err
 	}
-	return l.k.runtime.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.clientConns.none})
+	return l.k.runtime.Open(Place{
+		Member: l.member, Dir: l.dir, Record: l.newestRecord, Fail: fail, Unattended: l.clientConns.none, MustExist: !l.k.isStarted(),
+	})
 }
 
 // releaseStartSlot waits until this tenant member has caught up, and then frees its slot in the
@@ -261,13 +278,7 @@ func (l *localMember) open(ctx context.Context, fail func(error)) (tenantMember 
 // therefore run at once and make each other time out.
 func (l *localMember) releaseStartSlot(ctx context.Context, tenantMember Member) {
 	defer func() { <-l.k.startSlots }()
-	t, alive := l.record.Load(), 0
-	for _, s := range clusterstate.TenantMembers(t) {
-		if l.k.cfg.Alive(s.Host) {
-			alive++
-		}
-	}
-	if tenantMember == nil || !replication.IsQuorum(alive, memberCount(t)) {
+	if tenantMember == nil || !l.k.isStarted() || !l.hostsHaveQuorum() {
 		return
 	}
 	for range overloadFactor {

@@ -59,6 +59,9 @@ type supervisor struct {
 	tasks  sync.WaitGroup
 	// graceful makes the tenant members hand their work over to other members when ctx ends.
 	graceful atomic.Bool
+	// started is closed once the host has caught up with the host cluster, and acts on its records.
+	started chan struct{}
+	runOnce sync.Once
 
 	startSlots, urgentSlots, stopSlots, seedSlots chan struct{}
 	// members maps member IDs to *localMember.
@@ -72,7 +75,6 @@ type supervisor struct {
 
 	mu struct {
 		sync.Mutex
-		started bool
 		// tenantMembers holds this host's tenant members by tenant number, including those whose
 		// data is being deleted.
 		tenantMembers map[uint32]*localMember
@@ -87,7 +89,7 @@ func newSupervisor(cfg *Config) *supervisor {
 	cores := runtime.GOMAXPROCS(0)
 	k := &supervisor{
 		cfg: cfg, startSlots: make(chan struct{}, startsPerCore*cores), urgentSlots: make(chan struct{}, opensPerCore*cores),
-		stopSlots: make(chan struct{}, maxStops), seedSlots: make(chan struct{}, maxSeeds),
+		stopSlots: make(chan struct{}, maxStops), seedSlots: make(chan struct{}, maxSeeds), started: make(chan struct{}),
 	}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	k.mu.tenantMembers = map[uint32]*localMember{}
@@ -123,21 +125,34 @@ func (k *supervisor) start() error {
 	if err != nil {
 		return err
 	}
-	if len(stored) > 0 {
+	if len(stored) > 0 && len(k.all()) == 0 {
 		k.yieldToHostCluster()
 	}
 	k.mu.Lock()
 	v := k.cfg.HostCluster.View()
 	for number, member := range stored {
-		if here, _ := clusterstate.TenantMemberOn(v.Tenant(number), k.cfg.Host); here != member && number <= v.LastTenant() {
+		here, _ := clusterstate.TenantMemberOn(v.Tenant(number), k.cfg.Host)
+		if here != member && number <= v.LastTenant() && k.mu.tenantMembers[number] == nil {
 			k.addLocked(&kvdpb.Tenant{Number: number}, member).retire()
 		}
 	}
-	k.mu.started = true
+	for number, l := range k.mu.tenantMembers { // those that were opened without quorum
+		l.follow(v.Tenant(number))
+	}
+	close(k.started)
 	k.mu.Unlock()
 	k.follow(true)
-	k.tasks.Go(k.run)
+	k.runOnce.Do(func() { k.tasks.Go(k.run) })
 	return nil
+}
+
+func (k *supervisor) isStarted() bool {
+	select {
+	case <-k.started:
+		return true
+	default:
+		return false
+	}
 }
 
 // yieldToHostCluster keeps tenant members from starting until the host cluster serves, so that the
@@ -163,7 +178,7 @@ func (k *supervisor) yieldToHostCluster() {
 func (k *supervisor) run() {
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
-	for {
+	for count := 0; ; {
 		changed, ticks := k.cfg.HostCluster.Changed(), tick.C
 		k.follow(false)
 		if k.cfg.HostCluster.View().Level() < version.Level11 {
@@ -178,6 +193,10 @@ func (k *supervisor) run() {
 		case <-changed:
 		case <-ticks:
 			k.tick()
+			if count%seatsEvery == 0 && k.cfg.HostCluster.SequencerMember() == 0 {
+				k.tasks.Go(k.seekSeats)
+			}
+			count++
 		}
 	}
 }
@@ -197,17 +216,12 @@ func (k *supervisor) follow(again bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	v := k.cfg.HostCluster.View()
-	if !k.mu.started || k.ctx.Err() != nil || (!again && slices.Equal(v.Tenants(), k.mu.followed)) {
+	if !k.isStarted() || k.ctx.Err() != nil || (!again && slices.Equal(v.Tenants(), k.mu.followed)) {
 		return
 	}
 	k.mu.followed, k.mu.named = v.Tenants(), make(map[string]*kvdpb.Tenant, len(v.Tenants()))
 	for number, l := range k.mu.tenantMembers {
-		t := v.Tenant(number)
-		if member, _ := clusterstate.TenantMemberOn(t, k.cfg.Host); member == l.member {
-			l.follow(t)
-		} else {
-			l.retire()
-		}
+		l.follow(v.Tenant(number))
 	}
 	for _, t := range v.Tenants() {
 		if t.State == kvdpb.Tenant_SERVING {

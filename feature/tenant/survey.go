@@ -45,6 +45,11 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 		resp.CertificateWarnings = k.cfg.serverCertificateWarnings(req.Numbers, time.Now())
 		resp.UncoveredHosts = k.cfg.uncoveredHosts(k.cfg.HostCluster.View().Tenant, req.Numbers)
 	}
+	if req.Records {
+		for _, t := range k.cfg.HostCluster.View().Tenants() {
+			resp.Records = append(resp.Records, &kvdpb.Tenant{Number: t.Number, Seats: t.Seats})
+		}
+	}
 	resp.PortWarnings = k.portWarnings(req.Numbers)
 	for _, l := range tenantMembers {
 		if req.Newest {

@@ -33,8 +33,10 @@ type SeatsReportRequest struct {
 	Sender *HostFacts `protobuf:"bytes,30,opt,name=sender,proto3" json:"sender,omitempty"`
 	// check_certificates asks for certificate_warnings.
 	CheckCertificates bool `protobuf:"varint,31,opt,name=check_certificates,json=checkCertificates,proto3" json:"check_certificates,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// records asks for the members of all tenants.
+	Records       bool `protobuf:"varint,32,opt,name=records,proto3" json:"records,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SeatsReportRequest) Reset() {
@@ -102,6 +104,13 @@ func (x *SeatsReportRequest) GetCheckCertificates() bool {
 	return false
 }
 
+func (x *SeatsReportRequest) GetRecords() bool {
+	if x != nil {
+		return x.Records
+	}
+	return false
+}
+
 type SeatsReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Seats []*SeatReport          `protobuf:"bytes,1,rep,name=seats,proto3" json:"seats,omitempty"`
@@ -118,8 +127,10 @@ type SeatsReportResponse struct {
 	// uncovered_hosts holds, by tenant number, a host in the tenant's URLs for which this host's server
 	// certificate is not valid.
 	UncoveredHosts map[uint32]string `protobuf:"bytes,170,rep,name=uncovered_hosts,json=uncoveredHosts,proto3" json:"uncovered_hosts,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// records holds the number and the seats of each tenant, as this host knows them.
+	Records       []*Tenant `protobuf:"bytes,171,rep,name=records,proto3" json:"records,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SeatsReportResponse) Reset() {
@@ -190,6 +201,13 @@ func (x *SeatsReportResponse) GetPortWarnings() map[uint32]string {
 func (x *SeatsReportResponse) GetUncoveredHosts() map[uint32]string {
 	if x != nil {
 		return x.UncoveredHosts
+	}
+	return nil
+}
+
+func (x *SeatsReportResponse) GetRecords() []*Tenant {
+	if x != nil {
+		return x.Records
 	}
 	return nil
 }
@@ -739,20 +757,22 @@ var File_kvdpb_seats_proto protoreflect.FileDescriptor
 
 const file_kvdpb_seats_proto_rawDesc = "" +
 	"\n" +
-	"\x11kvdpb/seats.proto\x12\x05kvdpb\x1a\x17kvdpb/tenantadmin.proto\"\xb5\x01\n" +
+	"\x11kvdpb/seats.proto\x12\x05kvdpb\x1a\x12kvdpb/tenant.proto\x1a\x17kvdpb/tenantadmin.proto\"\xcf\x01\n" +
 	"\x12SeatsReportRequest\x12\x18\n" +
 	"\anumbers\x18\x01 \x03(\rR\anumbers\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\bR\x06newest\x12\x14\n" +
 	"\x05brief\x18\x03 \x01(\bR\x05brief\x12(\n" +
 	"\x06sender\x18\x1e \x01(\v2\x10.kvdpb.HostFactsR\x06sender\x12-\n" +
-	"\x12check_certificates\x18\x1f \x01(\bR\x11checkCertificates\"\xe0\x04\n" +
+	"\x12check_certificates\x18\x1f \x01(\bR\x11checkCertificates\x12\x18\n" +
+	"\arecords\x18  \x01(\bR\arecords\"\x8a\x05\n" +
 	"\x13SeatsReportResponse\x12'\n" +
 	"\x05seats\x18\x01 \x03(\v2\x11.kvdpb.SeatReportR\x05seats\x12$\n" +
 	"\x04host\x18\x1e \x01(\v2\x10.kvdpb.HostFactsR\x04host\x12f\n" +
 	"\x14certificate_warnings\x18\x1f \x03(\v23.kvdpb.SeatsReportResponse.CertificateWarningsEntryR\x13certificateWarnings\x12\x18\n" +
 	"\acopying\x18  \x03(\rR\acopying\x12R\n" +
 	"\rport_warnings\x18\xa0\x01 \x03(\v2,.kvdpb.SeatsReportResponse.PortWarningsEntryR\fportWarnings\x12X\n" +
-	"\x0funcovered_hosts\x18\xaa\x01 \x03(\v2..kvdpb.SeatsReportResponse.UncoveredHostsEntryR\x0euncoveredHosts\x1aF\n" +
+	"\x0funcovered_hosts\x18\xaa\x01 \x03(\v2..kvdpb.SeatsReportResponse.UncoveredHostsEntryR\x0euncoveredHosts\x12(\n" +
+	"\arecords\x18\xab\x01 \x03(\v2\r.kvdpb.TenantR\arecords\x1aF\n" +
 	"\x18CertificateWarningsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
@@ -835,7 +855,8 @@ var file_kvdpb_seats_proto_goTypes = []any{
 	(*SeatsLookResponse_Group)(nil), // 11: kvdpb.SeatsLookResponse.Group
 	(*SeatsLookResponse_Voter)(nil), // 12: kvdpb.SeatsLookResponse.Voter
 	(*SeatReport)(nil),              // 13: kvdpb.SeatReport
-	(*CarriedBytes)(nil),            // 14: kvdpb.CarriedBytes
+	(*Tenant)(nil),                  // 14: kvdpb.Tenant
+	(*CarriedBytes)(nil),            // 15: kvdpb.CarriedBytes
 }
 var file_kvdpb_seats_proto_depIdxs = []int32{
 	2,  // 0: kvdpb.SeatsReportRequest.sender:type_name -> kvdpb.HostFacts
@@ -844,21 +865,22 @@ var file_kvdpb_seats_proto_depIdxs = []int32{
 	8,  // 3: kvdpb.SeatsReportResponse.certificate_warnings:type_name -> kvdpb.SeatsReportResponse.CertificateWarningsEntry
 	9,  // 4: kvdpb.SeatsReportResponse.port_warnings:type_name -> kvdpb.SeatsReportResponse.PortWarningsEntry
 	10, // 5: kvdpb.SeatsReportResponse.uncovered_hosts:type_name -> kvdpb.SeatsReportResponse.UncoveredHostsEntry
-	11, // 6: kvdpb.SeatsLookResponse.groups:type_name -> kvdpb.SeatsLookResponse.Group
-	12, // 7: kvdpb.SeatsLookResponse.Group.voters:type_name -> kvdpb.SeatsLookResponse.Voter
-	0,  // 8: kvdpb.Seats.Report:input_type -> kvdpb.SeatsReportRequest
-	3,  // 9: kvdpb.Seats.Look:input_type -> kvdpb.SeatsLookRequest
-	5,  // 10: kvdpb.Seats.Seed:input_type -> kvdpb.SeatsSeedRequest
-	7,  // 11: kvdpb.Seats.Carry:input_type -> kvdpb.SeatsCarryRequest
-	1,  // 12: kvdpb.Seats.Report:output_type -> kvdpb.SeatsReportResponse
-	4,  // 13: kvdpb.Seats.Look:output_type -> kvdpb.SeatsLookResponse
-	6,  // 14: kvdpb.Seats.Seed:output_type -> kvdpb.SeatsSeedResponse
-	14, // 15: kvdpb.Seats.Carry:output_type -> kvdpb.CarriedBytes
-	12, // [12:16] is the sub-list for method output_type
-	8,  // [8:12] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	14, // 6: kvdpb.SeatsReportResponse.records:type_name -> kvdpb.Tenant
+	11, // 7: kvdpb.SeatsLookResponse.groups:type_name -> kvdpb.SeatsLookResponse.Group
+	12, // 8: kvdpb.SeatsLookResponse.Group.voters:type_name -> kvdpb.SeatsLookResponse.Voter
+	0,  // 9: kvdpb.Seats.Report:input_type -> kvdpb.SeatsReportRequest
+	3,  // 10: kvdpb.Seats.Look:input_type -> kvdpb.SeatsLookRequest
+	5,  // 11: kvdpb.Seats.Seed:input_type -> kvdpb.SeatsSeedRequest
+	7,  // 12: kvdpb.Seats.Carry:input_type -> kvdpb.SeatsCarryRequest
+	1,  // 13: kvdpb.Seats.Report:output_type -> kvdpb.SeatsReportResponse
+	4,  // 14: kvdpb.Seats.Look:output_type -> kvdpb.SeatsLookResponse
+	6,  // 15: kvdpb.Seats.Seed:output_type -> kvdpb.SeatsSeedResponse
+	15, // 16: kvdpb.Seats.Carry:output_type -> kvdpb.CarriedBytes
+	13, // [13:17] is the sub-list for method output_type
+	9,  // [9:13] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_seats_proto_init() }
@@ -866,6 +888,7 @@ func file_kvdpb_seats_proto_init() {
 	if File_kvdpb_seats_proto != nil {
 		return
 	}
+	file_kvdpb_tenant_proto_init()
 	file_kvdpb_tenantadmin_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -152,3 +152,34 @@ func TestTenantsCannotShareAPortAndCanBeRestoredRepeatedly(t *testing.T) {
 	}
 	restores.Wait()
 }
+
+func TestTenantIsSavedAndRecoveredFromASurvivorThatRestartedWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{Members: 3})
+	h.run("tenant create a")
+	survivor := h.Members[0]
+	h.put(h.client("a", nil, survivor), "k", "kept")
+	require.Equal(t, "kept", h.value(h.client("a", nil, survivor), "k"))
+	for _, m := range h.Members[1:] {
+		require.NoError(t, m.Kill())
+	}
+	require.NoError(t, survivor.Stop(h.ctx))
+	require.NoError(t, survivor.Start())
+	require.NoError(t, survivor.WaitLog(h.ctx, "serving client traffic"))
+	kvctl := func(args ...string) string {
+		out, err := survivor.Kvctl(h.ctx, h.kvctl, append(args, "--command-timeout=1m")...)
+		require.NoError(t, err)
+		return string(out)
+	}
+
+	directory := t.TempDir()
+	kvctl("snapshot", "save", directory)
+	saved, err := filepath.Glob(filepath.Join(directory, "*-a.db"))
+	require.NoError(t, err)
+	require.Len(t, saved, 1)
+
+	kvctl("recover", "--yes", "--lost", h.Members[1].Name+","+h.Members[2].Name)
+	require.Contains(t, kvctl("--tenant", "a", "get", "k"), "kept")
+	kvctl("tenant", "create", "copy", "--from", saved[0])
+	require.Contains(t, kvctl("--tenant", "copy", "get", "k"), "kept")
+}
