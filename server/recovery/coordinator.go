@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -53,6 +54,7 @@ func (n *Node) serve(handle handler) handler {
 		var resp *kvdpb.RecoverResponse
 		select {
 		case n.advancing <- struct{}{}:
+			n.host.RefreshMembers(ctx, nil)
 			resp, err = handle(ctx, req)
 			<-n.advancing
 		case <-ctx.Done():
@@ -78,7 +80,7 @@ func (n *Node) earlier(l names) *kvdpb.RecoveryOrder {
 
 func (n *Node) preview(ctx context.Context, req *kvdpb.RecoverRequest) (*kvdpb.RecoverResponse, error) {
 	if o := n.earlier(req.Lost); o != nil {
-		return n.report(ctx, o), nil
+		return n.report(ctx, o)
 	}
 	n.mu.Lock()
 	o := n.mu.prepared
@@ -98,26 +100,32 @@ func (n *Node) preview(ctx context.Context, req *kvdpb.RecoverRequest) (*kvdpb.R
 }
 
 // report says how far a committed recovery has got.
-func (n *Node) report(ctx context.Context, o *kvdpb.RecoveryOrder) *kvdpb.RecoverResponse {
+func (n *Node) report(ctx context.Context, o *kvdpb.RecoveryOrder) (*kvdpb.RecoverResponse, error) {
 	v := n.cluster.Placement.View()
 	members := slices.DeleteFunc(slices.Clone(o.Plan.Survivors), func(m *kvdpb.Member) bool { return v.Member(m.Id) == nil })
 	progress := n.progressOf(ctx, idsOf(members))
-	members = slices.DeleteFunc(members, func(m *kvdpb.Member) bool {
-		p := progress[m.Id]
-		return p.GetCommitted() == o.Id && p.Ready && p.Unfinished == 0
-	})
-	if len(members) == 0 {
-		return &kvdpb.RecoverResponse{Phase: kvdpb.RecoverResponse_DONE, Plan: o.Plan}
+	starting := func(m *kvdpb.Member) bool { return progress[m.Id].GetCommitted() != o.Id || !progress[m.Id].Ready }
+	members = slices.DeleteFunc(members, func(m *kvdpb.Member) bool { return !starting(m) && progress[m.Id].Unfinished == 0 })
+	resp := &kvdpb.RecoverResponse{Phase: kvdpb.RecoverResponse_RESUMING, Plan: o.Plan, WaitingFor: forcenew.Names(members, ", ")}
+	if !slices.ContainsFunc(members, starting) {
+		tenants, err := n.awaitedTenants(ctx)
+		if err != nil {
+			return nil, err
+		}
+		resp.WaitingFor = cmp.Or(tenants, resp.WaitingFor)
 	}
-	return &kvdpb.RecoverResponse{Phase: kvdpb.RecoverResponse_RESUMING, Plan: o.Plan, WaitingFor: forcenew.Names(members, ", ")}
+	if resp.WaitingFor == "" {
+		resp.Phase = kvdpb.RecoverResponse_DONE
+	}
+	return resp, nil
 }
 
 func (n *Node) advance(ctx context.Context, req *kvdpb.RecoverRequest) (*kvdpb.RecoverResponse, error) {
 	if o := n.earlier(req.Lost); o != nil {
 		for deadline := time.Now().Add(stepWait); ; {
-			resp := n.report(ctx, o)
-			if resp.Phase == kvdpb.RecoverResponse_DONE || time.Now().After(deadline) || !timeutil.Sleep(ctx, pollInterval) {
-				return resp, nil
+			resp, err := n.report(ctx, o)
+			if err != nil || resp.Phase == kvdpb.RecoverResponse_DONE || time.Now().After(deadline) || !timeutil.Sleep(ctx, pollInterval) {
+				return resp, err
 			}
 		}
 	}
@@ -128,7 +136,7 @@ func (n *Node) advance(ctx context.Context, req *kvdpb.RecoverRequest) (*kvdpb.R
 	case o != nil:
 		return n.awaitDecision(ctx, o, req.Lost)
 	case n.Paused():
-		return n.commit(ctx, req)
+		return n.delegate(ctx, req)
 	}
 	p, _, err := n.plan(ctx, req.Lost)
 	if err == nil {
@@ -168,8 +176,9 @@ func (n *Node) awaitDecision(ctx context.Context, o *kvdpb.RecoveryOrder, l name
 }
 
 // commit plans the recovery once all survivors are paused, and sends them their orders. After an
-// error, the survivors resume unchanged.
-func (n *Node) commit(ctx context.Context, req *kvdpb.RecoverRequest) (_ *kvdpb.RecoverResponse, err error) {
+// error, the survivors resume unchanged. If yield is set, only the survivor with the lowest ID
+// sends orders.
+func (n *Node) commit(ctx context.Context, req *kvdpb.RecoverRequest, yield bool) (_ *kvdpb.RecoverResponse, err error) {
 	_, others := n.split(req.Lost)
 	defer func() {
 		if err != nil {
@@ -183,6 +192,11 @@ func (n *Node) commit(ctx context.Context, req *kvdpb.RecoverRequest) (_ *kvdpb.
 	}
 	if err != nil {
 		return nil, err
+	}
+	if yield && slices.ContainsFunc(surveys, func(s *kvdpb.SurveyResponse) bool {
+		return s.Member < n.disk.Member && s.Progress.GetPause() != 0
+	}) {
+		return &kvdpb.RecoverResponse{Phase: kvdpb.RecoverResponse_PAUSING}, nil // the next step is delegated
 	}
 	pauses := map[uint64]uint64{}
 	for _, s := range surveys {

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/datadir"
+	"github.com/kvd-io/kvd/feature/tenant"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/cluster"
@@ -34,6 +36,9 @@ const (
 type Restart struct {
 	// Paused means that the next run must start no replica.
 	Paused bool
+	// members is the member list that the run has learned from its peers, or nil. The next run must
+	// not plan without those members.
+	members *kvdpb.MembershipResponse
 }
 
 func (r *Restart) Error() string {
@@ -51,6 +56,7 @@ type Node struct {
 	host    *host.Host
 	disk    *forcenew.Disk
 	cluster *cluster.Cluster
+	tenants *tenant.Tenants
 	log     *zap.Logger
 	// pause identifies the pause, or is 0 if this run is not paused.
 	pause uint64
@@ -75,8 +81,10 @@ type Node struct {
 	}
 }
 
-// New returns the node of a run. paused is the request of the previous run.
-func New(h *host.Host, paused bool) (n *Node, err error) {
+// New returns the node of a run. restart is the request of the previous run, or nil.
+func New(h *host.Host, restart *Restart) (n *Node, err error) {
+	restart = cmp.Or(restart, &Restart{})
+	h.Roster.Remember(restart.members)
 	n = &Node{host: h, disk: h.Disk(), log: h.Log.Named("recovery"), began: time.Now(), advancing: make(chan struct{}, 1)}
 	n.mu.renewed = n.began
 	if n.mu.committed, err = forcenew.ReadOrder(n.disk.Dir, forcenew.Installed); err != nil {
@@ -90,7 +98,7 @@ func New(h *host.Host, paused bool) (n *Node, err error) {
 		n.pause = n.mu.prepared.Pauses[n.disk.Member]
 		n.log.Warn("a recovery is in progress: waiting for its other members",
 			zap.String("members", forcenew.Names(n.mu.prepared.Plan.Survivors, ",")))
-	case paused:
+	case restart.Paused:
 		n.pause, err = datadir.NewIncarnation()
 	default:
 		err = n.disk.Discard() // a crash may have interrupted Prepare
@@ -105,9 +113,10 @@ func New(h *host.Host, paused bool) (n *Node, err error) {
 // Paused reports whether this run must start no replica.
 func (n *Node) Paused() bool { return n.pause != 0 }
 
-// Attach connects the node to the host cluster and the peer port.
-func (n *Node) Attach(c *cluster.Cluster) {
-	n.cluster = c
+// Attach connects the node to the host cluster, the tenants and the peer port.
+func (n *Node) Attach(c *cluster.Cluster, tenants *tenant.Tenants) {
+	n.cluster, n.tenants = c, tenants
+	kvdpb.RegisterRecoveryAdminServer(c.Mesh.Registrar(), delegated{n: n})
 	kvdpb.RegisterRecoveryServer(c.Mesh.Registrar(), n)
 	if n.Paused() {
 		n.work.Go(n.awaitOutcome)
@@ -145,7 +154,7 @@ func (n *Node) enter(ctx context.Context) (_ context.Context, leave func(), _ er
 // restartLocked ends this run, and with it the pause.
 func (n *Node) restartLocked(paused bool) {
 	n.cancel()
-	n.host.Fail(&Restart{Paused: paused})
+	n.host.Fail(&Restart{Paused: paused, members: n.host.Roster.Newer()})
 }
 
 func (n *Node) progressLocked() *kvdpb.RecoveryProgress {
