@@ -23,9 +23,11 @@ func (f fixedView) View() *clusterstate.View { return f.v }
 // Member 1 knows member 2 and the removal of member 3. It has missed the addition of members 4 and
 // 5, and the removal of member 5.
 func TestOnlyALaterStateOfTheSameClusterAdmitsNewMembers(t *testing.T) {
-	member := func(id uint64) *kvdpb.Member { return &kvdpb.Member{Id: id, Replica: id, PeerUrls: []string{"http://m"}} }
+	member := func(id uint64) *kvdpb.Member {
+		return &kvdpb.Member{Id: id, Replica: id, PeerUrls: []string{"http://m"}}
+	}
 	state, err := clusterstate.StateFromProto(&kvdpb.PlacementState{
-		Initialized: true, ClusterId: 9, Version: 10, Members: []*kvdpb.Member{member(1), member(2)}, Removed: []uint64{3},
+		Initialized: true, ClusterId: 9, Version: 10, WindowEnd: 100, Members: []*kvdpb.Member{member(1), member(2)}, Removed: []uint64{3},
 	})
 	require.NoError(t, err)
 	r := newRoster(&config.Config{}, &joining.Identity{Member: 1})

@@ -36,45 +36,59 @@ func (s *spread) addVoter(via, stale *member) *member {
 	return m
 }
 
-// replaceVoter adds a member, removes old, and waits until old has handed its replicas over.
-func (s *spread) replaceVoter(via, old, stale *member) *member {
-	added := s.addVoter(via, stale)
+// retire removes a member through via, and waits until it has handed its replicas over.
+func (s *spread) retire(via, old *member) {
 	s.Note("OPERATION remove %s", old.Name)
 	old.mayExit, s.members = true, s.others(old)
-	s.until(completionTimeout, "removing "+old.Name, func(ctx context.Context) error { return added.delist(ctx, old) })
+	s.until(completionTimeout, "removing "+old.Name, func(ctx context.Context) error { return via.delist(ctx, old) })
 	s.until(completionTimeout, old.Name+" exits", func(context.Context) error {
 		if old.Running() {
 			return errors.New("it is still running")
 		}
 		return nil
 	})
-	return added
 }
 
-// returnAfterReplacements leaves a quorum that consists of a new member, and of a member that has
-// missed its addition. The seed chooses whether the third member is replaced too.
+// keepOnly powers off all other members, repairs the links, and returns the names of the others.
+func (s *spread) keepOnly(kept []*member) (lost []string) {
+	for _, m := range s.members {
+		if !slices.Contains(kept, m) {
+			m.PowerOff()
+			lost = append(lost, m.Name)
+		}
+	}
+	s.Note("FAULT %v lose power", lost)
+	for _, m := range kept {
+		s.setLinks(m, kept, whole.Link{}, whole.Link{})
+	}
+	slices.Sort(lost)
+	return lost
+}
+
+// returnAfterReplacements leaves a quorum that consists of two new members, and of a member that
+// has missed their addition.
 func returnAfterReplacements(s *spread) {
 	t := s.createTenant("t")
-	stale, second, third := s.members[2], s.members[1], s.members[0]
+	via, stale := s.members[0], s.members[1]
 	s.Note("FAULT %s loses power", stale.Name)
 	stale.PowerOff()
-	added := s.replaceVoter(third, second, stale)
-	if s.rng.IntN(2) == 0 {
-		third = s.replaceVoter(added, third, stale)
+	kept := []*member{stale}
+	for range 2 {
+		kept = append(kept, s.addVoter(via, stale))
+		s.retire(via, s.members[2])
 	}
 	s.eventually("a write to the tenant", func(ctx context.Context) error {
-		return s.visit(t, added, func(seat *member) error { return t.put(ctx, seat, "missed") })
+		return s.visit(t, via, func(seat *member) error { return t.put(ctx, seat, "missed") })
 	})
-	s.Note("FAULT %s loses power", third.Name)
-	third.PowerOff()
-	if s.rng.IntN(2) == 0 {
-		added.Kill()
-		added.Start()
+	s.keepOnly(kept)
+	for _, m := range kept {
+		if s.rng.IntN(2) == 0 {
+			m.Kill()
+		}
+		m.Start()
 	}
-	s.setLinks(stale, s.members, whole.Link{}, whole.Link{})
-	stale.Start()
-	s.eventually("the returning member and the new one serve", func(ctx context.Context) error {
-		for _, m := range []*member{added, stale} {
+	s.eventually("the returning member and the new ones serve", func(ctx context.Context) error {
+		for _, m := range kept {
 			if err := s.putAndGet(ctx, m, s.keys[0]); err != nil {
 				return err
 			}
@@ -83,46 +97,41 @@ func returnAfterReplacements(s *spread) {
 	})
 }
 
-// missTenantMove leaves a tenant with a quorum that needs a member of which one host has never
-// heard. The host cluster has no quorum, so that host cannot catch up.
-func missTenantMove(s *spread) {
+// missTenantMoves leaves a tenant with a quorum that needs two members of which the third one's
+// host has never heard. The host cluster usually has no quorum, so that host cannot catch up.
+func missTenantMoves(s *spread) {
 	t := s.createTenant("t")
 	before := s.hostsOf(s.members[0])
-	stale, old, via := before[0], before[1], before[2]
+	stale, via := before[0], before[1]
+	s.eventually("the tenant serves through "+stale.Name, func(ctx context.Context) error {
+		return s.visit(t, stale, func(seat *member) error { return t.put(ctx, seat, "seen") })
+	})
 	s.Note("FAULT %s is isolated", stale.Name)
 	s.setLinks(stale, s.others(stale), cut, cut)
-	added := s.replaceVoter(via, old, stale)
-	after := s.hostsOf(via)
-	successor := after[slices.IndexFunc(after, func(m *member) bool { return !slices.Contains(before, m) })]
+	s.retire(via, before[2])
+	s.retire(via, before[3])
+	kept := slices.DeleteFunc(s.hostsOf(via), func(m *member) bool { return m != stale && slices.Contains(before, m) })
 	s.eventually("a write to the tenant", func(ctx context.Context) error {
-		return s.visit(t, successor, func(seat *member) error { return t.put(ctx, seat, "missed") })
+		return s.visit(t, via, func(seat *member) error { return t.put(ctx, seat, "missed") })
 	})
-	var lost []string
-	for _, m := range s.members {
-		if m != stale && m != successor {
-			m.PowerOff()
-			lost = append(lost, m.Name)
-		}
-	}
-	s.Note("FAULT %v lose power; %s is the new member", lost, added.Name)
-	s.setLinks(stale, []*member{successor}, whole.Link{}, whole.Link{})
-	s.eventually("the tenant serves through the isolated host", func(ctx context.Context) error {
+	lost := "--lost " + strings.Join(s.keepOnly(kept), ",") + " "
+	s.eventually("the tenant serves through the host that was isolated", func(ctx context.Context) error {
 		return s.visit(t, stale, func(seat *member) error { return errors.Join(t.put(ctx, seat, "last"), s.checkKeys(ctx, t, seat)) })
 	})
-	slices.Sort(lost)
-	s.eventually("the status names exactly the lost members", func(ctx context.Context) error {
+	s.eventually("the status declares only the members lost that are down", func(ctx context.Context) error {
 		status, err := s.status(ctx, stale)
-		advises := func(p *kvdpb.Problem) bool { return strings.Contains(p.Advice, "--lost "+strings.Join(lost, ",")+" ") }
-		if err == nil && !slices.ContainsFunc(status.Problems, advises) {
-			err = fmt.Errorf("it reports %v", status.Problems)
+		for _, p := range status.GetProblems() {
+			if text := p.Advice + p.Command; strings.Contains(text, "--lost ") && !strings.Contains(text, lost) {
+				return fmt.Errorf("it advises: %s", text)
+			}
 		}
 		return err
 	})
 }
 
-// hostsOf returns the three hosts of the only tenant.
+// hostsOf returns the hosts of the only tenant.
 func (s *spread) hostsOf(via *member) (hosts []*member) {
-	s.eventually("the tenant has three members", func(ctx context.Context) error {
+	s.eventually("the tenant's members are stable", func(ctx context.Context) error {
 		list, err := via.tenantAdmin().List(ctx, &kvdpb.TenantListRequest{})
 		if err != nil {
 			return err
