@@ -26,8 +26,11 @@ func TestOnlyALaterStateOfTheSameClusterAdmitsNewMembers(t *testing.T) {
 	member := func(id uint64) *kvdpb.Member {
 		return &kvdpb.Member{Id: id, Replica: id, PeerUrls: []string{"http://m"}}
 	}
+	known := []*kvdpb.Member{member(1), member(2)}
+	shards, err := clusterstate.FirstShards(known, nil)
+	require.NoError(t, err)
 	state, err := clusterstate.StateFromProto(&kvdpb.PlacementState{
-		Initialized: true, ClusterId: 9, Version: 10, WindowEnd: 100, Members: []*kvdpb.Member{member(1), member(2)}, Removed: []uint64{3},
+		Initialized: true, ClusterId: 9, Version: 10, WindowEnd: 100, Members: known, Removed: []uint64{3}, Shards: shards, NextShard: 3,
 	})
 	require.NoError(t, err)
 	r := newRoster(&config.Config{}, &joining.Identity{Member: 1})
