@@ -18,7 +18,7 @@ import (
 // missedFlags allow membership changes while a member is down.
 var missedFlags = []string{"--strict-reconfig-check=false", "--tenant-ports=23800-23809", "--auth-token-ttl=1000000"}
 
-// addVoter adds a member through via, and waits until it is promoted. The member cannot reach stale.
+// addVoter adds and promotes a member through via. The new member cannot reach stale.
 func (s *spread) addVoter(via, stale *member) *member {
 	m := s.newMember()
 	s.setLinks(m, []*member{stale}, cut, cut)
@@ -27,7 +27,8 @@ func (s *spread) addVoter(via, stale *member) *member {
 	s.until(completionTimeout, "adding "+m.Name, func(ctx context.Context) error { return via.enlist(ctx, m, true) })
 	s.startAdded(m)
 	s.until(completionTimeout, m.Name+" starts", func(context.Context) error {
-		if m.Start(); !m.Ready() {
+		m.Start()
+		if !m.Ready() {
 			return errors.New("it is not ready")
 		}
 		return nil
