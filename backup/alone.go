@@ -141,7 +141,7 @@ type salvagedShard struct {
 
 func (v *salvage) pin(ctx context.Context) error {
 	v.confirm(ctx)
-	before := v.listSurvivors(ctx, v.view.Everybody(), &kvdpb.SurvivorsRequest{StateIndex: v.view.Index})
+	before := v.listSurvivors(ctx, v.candidates(), &kvdpb.SurvivorsRequest{StateIndex: v.view.Index})
 	if err := v.choose(before); err != nil {
 		return err
 	}

@@ -233,6 +233,8 @@ type Config struct {
 	// Alone reports whether this member has lost the quorum, in which case it saves the best
 	// surviving replicas.
 	Alone func() bool
+	// Connected lists the connected members, which the cluster state may lack. It may be nil.
+	Connected func() []uint64
 	// SpareBytes returns the disk space that temporary files may still use.
 	SpareBytes func() int64
 	// Alarms returns the active alarms.

@@ -213,5 +213,6 @@ func (s *membershipService) Describe(ctx context.Context, req *kvdpb.MembershipR
 	}
 	return &kvdpb.MembershipResponse{
 		ClusterId: v.ClusterID, Members: v.Members, Departing: v.Departing, Removed: v.RemovedMembers(), Level: uint32(v.Level()),
+		Version: v.Map.Version(),
 	}, nil
 }

@@ -38,6 +38,7 @@ func openBackups(c *cluster.Cluster) (*clusterBackups, error) {
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.ActiveAlarms()) },
 		Alone:  b.alone, SpareBytes: c.Host.SpareBytes, Logger: c.Log.Named("backup"),
+		Connected: c.ConnectedMembers,
 	})
 	if err != nil {
 		return nil, err

@@ -167,7 +167,7 @@ func TestMemberWithoutQuorumWaitsAtStartupBarrier(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	m := &Member{}
-	require.NoError(t, m.open(ctx, c.config(t, 0), false, func(error) {}))
+	require.NoError(t, m.open(ctx, c.config(t, 0), nil, func(error) {}))
 	defer m.abandon(nil)
 	cancel()
 	require.ErrorIs(t, m.cluster.Join(ctx), context.Canceled)

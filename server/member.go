@@ -55,11 +55,11 @@ func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
 }
 
 // startRun starts one run of a member. A paused run never becomes ready, and ends with a restart.
-func startRun(ctx context.Context, cfg *config.Config, paused bool) (*Member, error) {
+func startRun(ctx context.Context, cfg *config.Config, restart *recovery.Restart) (*Member, error) {
 	starting, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	m := &Member{}
-	err := m.open(starting, cfg, paused, abort)
+	err := m.open(starting, cfg, restart, abort)
 	if err == nil {
 		err = m.becomeReady(starting)
 	}
@@ -78,11 +78,11 @@ func startRun(ctx context.Context, cfg *config.Config, paused bool) (*Member, er
 
 // open builds the components in the order of their dependencies, lets peers connect and starts the
 // host cluster.
-func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abort context.CancelCauseFunc) (err error) {
+func (m *Member) open(ctx context.Context, cfg *config.Config, restart *recovery.Restart, abort context.CancelCauseFunc) (err error) {
 	if m.host, err = host.Open(ctx, cfg, abort); err != nil {
 		return err
 	}
-	if m.recovery, err = recovery.New(m.host, paused); err != nil {
+	if m.recovery, err = recovery.New(m.host, restart); err != nil {
 		return err
 	}
 	opts := cluster.HostOptions(m.host)
@@ -96,7 +96,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 		return err
 	}
 	m.tenants, hosted.Recovery = hosted.Tenants, m.recovery.Feature()
-	m.recovery.Attach(m.cluster)
+	m.recovery.Attach(m.cluster, m.tenants)
 	if m.server, err = openService(m.cluster, hosted); err != nil {
 		return err
 	}
@@ -109,6 +109,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 	if err := m.host.Listen(m.cluster.Receiver(), tenantMembers.Tunnels); err != nil {
 		return err
 	}
+	m.cluster.Go(func(ctx context.Context) { m.host.SeekMembers(ctx, m.cluster.Placement) })
 	if m.recovery.Paused() {
 		m.cluster.Placement.Start()
 		return nil

@@ -34,7 +34,7 @@ func startRuns(ctx context.Context, cfg *config.Config, restart *recovery.Restar
 			cfg = new(*cfg)
 			cfg.ForceNewCluster, cfg.Restarted = false, true
 		}
-		m, err := startRun(ctx, cfg, restart != nil && restart.Paused)
+		m, err := startRun(ctx, cfg, restart)
 		if !errors.As(err, &restart) {
 			return m, err
 		}
@@ -98,6 +98,9 @@ func (m *Member) join(ctx context.Context) error {
 			// A removed member may reach the sequencer, but it never catches up.
 			if time.Now().After(deadline) && m.cluster.Level() >= version.Oldest &&
 				(m.cluster.Membership.Excluded() || !m.reachesSequencer(waiting)) {
+				if !m.cluster.Membership.Excluded() {
+					m.tenants.StartWithoutQuorum()
+				}
 				m.server.API.StartWithoutQuorum()
 				return
 			}

@@ -84,6 +84,8 @@ type Config struct {
 	Work func() *kvdpb.Work
 	// Peers returns the state of the connections to the other members.
 	Peers func() []peer.Status
+	// NewerMembers, if set, returns a peer's member list that is newer than the cluster state.
+	NewerMembers func() *kvdpb.MembershipResponse
 	// Archiver returns this member's status report for the continuous backup, or nil if backup is
 	// disabled.
 	Archiver func() *kvdpb.ArchiverReport

@@ -44,7 +44,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out.Voters, out.VotersUp = countVoters(v, g.safety, up)
 	n := names{slices.Concat(v.Members, v.Departing)}
 	k := count(g.shards, up, v.WantedReplicas(), n.of)
-	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
+	k.shortage, k.loss = g.safety.Shortage(), c.quorumLoss(v, g.safety.Groups, up)
 	faults := g.safety.Faults(to)
 	k.hung = hungInLostGroups(g.safety.Groups, faults, n.of)
 	costs := g.safety.Costs()

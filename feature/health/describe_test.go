@@ -45,6 +45,9 @@ func newTestCondition(v *clusterstate.View, cfg Config) *Condition {
 	})
 	cfg.Member, cfg.Placement, cfg.Space, cfg.Dirs, cfg.Logger = 1, fakePlacement{v}, fakeSpace{}, []string{"/data"}, zap.NewNop()
 	cfg.Alive = func(uint64) bool { return true }
+	if cfg.Peers == nil {
+		cfg.Peers = func() []peer.Status { return nil }
+	}
 	cfg.Reports = &poll.Reports{
 		Self: 1, Alive: cfg.Alive, OldCalls: func() bool { return false },
 		Conn: func(uint64) (grpc.ClientConnInterface, error) { return other, nil },

@@ -1347,7 +1347,10 @@ type MembershipResponse struct {
 	// level is the cluster compatibility level.
 	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
 	// departing lists the members that are being removed.
-	Departing     []*Member `protobuf:"bytes,20,rep,name=departing,proto3" json:"departing,omitempty"`
+	Departing []*Member `protobuf:"bytes,20,rep,name=departing,proto3" json:"departing,omitempty"`
+	// version is the version of the range map, which also rises with every change of the members. The
+	// previous release does not send it.
+	Version       uint64 `protobuf:"varint,21,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1415,6 +1418,13 @@ func (x *MembershipResponse) GetDeparting() []*Member {
 		return x.Departing
 	}
 	return nil
+}
+
+func (x *MembershipResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 type CaughtUpRequest struct {
@@ -1613,14 +1623,15 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\rcluster_token\x18\x03 \x01(\tR\fclusterToken\"?\n" +
 	"\x11MembershipRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\rR\x05level\"\xb9\x01\n" +
+	"\x05level\x18\x02 \x01(\rR\x05level\"\xd3\x01\n" +
 	"\x12MembershipResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12'\n" +
 	"\amembers\x18\x02 \x03(\v2\r.kvdpb.MemberR\amembers\x12\x18\n" +
 	"\aremoved\x18\x03 \x03(\x04R\aremoved\x12\x14\n" +
 	"\x05level\x18\x04 \x01(\rR\x05level\x12+\n" +
-	"\tdeparting\x18\x14 \x03(\v2\r.kvdpb.MemberR\tdeparting\"\x11\n" +
+	"\tdeparting\x18\x14 \x03(\v2\r.kvdpb.MemberR\tdeparting\x12\x18\n" +
+	"\aversion\x18\x15 \x01(\x04R\aversion\"\x11\n" +
 	"\x0fCaughtUpRequest\"\x12\n" +
 	"\x10CaughtUpResponse2\x84\x01\n" +
 	"\n" +

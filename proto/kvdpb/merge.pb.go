@@ -1123,8 +1123,10 @@ type AbsorbSeal struct {
 	// compact_revision is the right shard's compaction revision. The copied history begins at or
 	// before it.
 	CompactRevision int64 `protobuf:"varint,2,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// partners is the right shard's record of its cross-shard commits. Since level 11.
+	Partners      *TxnPartners `protobuf:"bytes,3,opt,name=partners,proto3" json:"partners,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AbsorbSeal) Reset() {
@@ -1169,6 +1171,13 @@ func (x *AbsorbSeal) GetCompactRevision() int64 {
 		return x.CompactRevision
 	}
 	return 0
+}
+
+func (x *AbsorbSeal) GetPartners() *TxnPartners {
+	if x != nil {
+		return x.Partners
+	}
+	return nil
 }
 
 // ShardAbsorbDiscard is a command of the left shard. It ends the merge attempt and discards the
@@ -1524,7 +1533,7 @@ var File_kvdpb_merge_proto protoreflect.FileDescriptor
 
 const file_kvdpb_merge_proto_rawDesc = "" +
 	"\n" +
-	"\x11kvdpb/merge.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x0fkvdpb/txn.proto\"\xfa\x01\n" +
+	"\x11kvdpb/merge.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x14kvdpb/partners.proto\x1a\x0fkvdpb/txn.proto\"\xfa\x01\n" +
 	"\x05Merge\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x04R\aattempt\x12\x12\n" +
 	"\x04left\x18\x02 \x01(\x04R\x04left\x12\x14\n" +
@@ -1613,11 +1622,12 @@ const file_kvdpb_merge_proto_rawDesc = "" +
 	"\n" +
 	"AbsorbMark\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x14\n" +
-	"\x05ready\x18\x02 \x01(\bR\x05ready\"S\n" +
+	"\x05ready\x18\x02 \x01(\bR\x05ready\"\x83\x01\n" +
 	"\n" +
 	"AbsorbSeal\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12)\n" +
-	"\x10compact_revision\x18\x02 \x01(\x03R\x0fcompactRevision\".\n" +
+	"\x10compact_revision\x18\x02 \x01(\x03R\x0fcompactRevision\x12.\n" +
+	"\bpartners\x18\x03 \x01(\v2\x12.kvdpb.TxnPartnersR\bpartners\".\n" +
 	"\x12ShardAbsorbDiscard\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x04R\aattempt\"O\n" +
 	"\vShardAbsorb\x12\x14\n" +
@@ -1681,6 +1691,7 @@ var file_kvdpb_merge_proto_goTypes = []any{
 	(*ShardMergeRequest)(nil),  // 20: kvdpb.ShardMergeRequest
 	(*EndedPut)(nil),           // 21: kvdpb.EndedPut
 	(*LeaseRecord)(nil),        // 22: kvdpb.LeaseRecord
+	(*TxnPartners)(nil),        // 23: kvdpb.TxnPartners
 }
 var file_kvdpb_merge_proto_depIdxs = []int32{
 	0,  // 0: kvdpb.Merge.phase:type_name -> kvdpb.Merge.Phase
@@ -1690,14 +1701,15 @@ var file_kvdpb_merge_proto_depIdxs = []int32{
 	15, // 4: kvdpb.ShardAbsorbChunk.seal:type_name -> kvdpb.AbsorbSeal
 	14, // 5: kvdpb.ShardAbsorbChunk.goes_on:type_name -> kvdpb.AbsorbMark
 	14, // 6: kvdpb.ShardAbsorbChunk.mark:type_name -> kvdpb.AbsorbMark
-	11, // 7: kvdpb.ShardAbsorbing.begin:type_name -> kvdpb.ShardAbsorbBegin
-	15, // 8: kvdpb.ShardAbsorbing.seal:type_name -> kvdpb.AbsorbSeal
-	14, // 9: kvdpb.ShardAbsorbing.mark:type_name -> kvdpb.AbsorbMark
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	23, // 7: kvdpb.AbsorbSeal.partners:type_name -> kvdpb.TxnPartners
+	11, // 8: kvdpb.ShardAbsorbing.begin:type_name -> kvdpb.ShardAbsorbBegin
+	15, // 9: kvdpb.ShardAbsorbing.seal:type_name -> kvdpb.AbsorbSeal
+	14, // 10: kvdpb.ShardAbsorbing.mark:type_name -> kvdpb.AbsorbMark
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_merge_proto_init() }
@@ -1706,6 +1718,7 @@ func file_kvdpb_merge_proto_init() {
 		return
 	}
 	file_kvdpb_lease_proto_init()
+	file_kvdpb_partners_proto_init()
 	file_kvdpb_txn_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

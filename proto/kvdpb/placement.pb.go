@@ -1943,6 +1943,8 @@ type PlacementState struct {
 	Standby *Standby `protobuf:"bytes,61,opt,name=standby,proto3" json:"standby,omitempty"`
 	// origin is the source that this cluster replaced at the cutover. Since level 2.
 	Origin *StandbyOrigin `protobuf:"bytes,62,opt,name=origin,proto3" json:"origin,omitempty"`
+	// rollback describes the etcd that is kept in sync for a rollback. Since level 11.
+	Rollback *RollbackReport `protobuf:"bytes,130,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	// history_floor is the oldest revision that replicas keep, at or below compact_revision. It and
 	// times exist since level 3.
 	HistoryFloor int64            `protobuf:"varint,63,opt,name=history_floor,json=historyFloor,proto3" json:"history_floor,omitempty"`
@@ -2158,6 +2160,13 @@ func (x *PlacementState) GetStandby() *Standby {
 func (x *PlacementState) GetOrigin() *StandbyOrigin {
 	if x != nil {
 		return x.Origin
+	}
+	return nil
+}
+
+func (x *PlacementState) GetRollback() *RollbackReport {
+	if x != nil {
+		return x.Rollback
 	}
 	return nil
 }
@@ -2584,7 +2593,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\xbb\v\n" +
+	"\x04BUSY\x10,\"\xef\v\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x18\n" +
@@ -2611,7 +2620,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x10settings_version\x18, \x01(\x04R\x0fsettingsVersion\x12\x14\n" +
 	"\x05level\x18< \x01(\rR\x05level\x12(\n" +
 	"\astandby\x18= \x01(\v2\x0e.kvdpb.StandbyR\astandby\x12,\n" +
-	"\x06origin\x18> \x01(\v2\x14.kvdpb.StandbyOriginR\x06origin\x12#\n" +
+	"\x06origin\x18> \x01(\v2\x14.kvdpb.StandbyOriginR\x06origin\x122\n" +
+	"\brollback\x18\x82\x01 \x01(\v2\x15.kvdpb.RollbackReportR\brollback\x12#\n" +
 	"\rhistory_floor\x18? \x01(\x03R\fhistoryFloor\x12*\n" +
 	"\x05times\x18@ \x03(\v2\x14.kvdpb.RevisionTimesR\x05times\x12)\n" +
 	"\x06backup\x18A \x01(\v2\x11.kvdpb.NoteBackupR\x06backup\x12$\n" +
@@ -2723,13 +2733,14 @@ var file_kvdpb_placement_proto_goTypes = []any{
 	(*Alarm)(nil),                       // 58: kvdpb.Alarm
 	(*ClusterSettings)(nil),             // 59: kvdpb.ClusterSettings
 	(*StandbyOrigin)(nil),               // 60: kvdpb.StandbyOrigin
-	(*Limit)(nil),                       // 61: kvdpb.Limit
-	(*Tenant)(nil),                      // 62: kvdpb.Tenant
-	(*CaughtUpRequest)(nil),             // 63: kvdpb.CaughtUpRequest
-	(*RemoveMemberRequest)(nil),         // 64: kvdpb.RemoveMemberRequest
-	(*LevelRequest)(nil),                // 65: kvdpb.LevelRequest
-	(*CaughtUpResponse)(nil),            // 66: kvdpb.CaughtUpResponse
-	(*LevelReport)(nil),                 // 67: kvdpb.LevelReport
+	(*RollbackReport)(nil),              // 61: kvdpb.RollbackReport
+	(*Limit)(nil),                       // 62: kvdpb.Limit
+	(*Tenant)(nil),                      // 63: kvdpb.Tenant
+	(*CaughtUpRequest)(nil),             // 64: kvdpb.CaughtUpRequest
+	(*RemoveMemberRequest)(nil),         // 65: kvdpb.RemoveMemberRequest
+	(*LevelRequest)(nil),                // 66: kvdpb.LevelRequest
+	(*CaughtUpResponse)(nil),            // 67: kvdpb.CaughtUpResponse
+	(*LevelReport)(nil),                 // 68: kvdpb.LevelReport
 }
 var file_kvdpb_placement_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.PlacementCommand.init:type_name -> kvdpb.PlacementInit
@@ -2798,27 +2809,28 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	59, // 63: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
 	56, // 64: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
 	60, // 65: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
-	4,  // 66: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
-	3,  // 67: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
-	61, // 68: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
-	62, // 69: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
-	20, // 70: kvdpb.PlacementState.last_recovery:type_name -> kvdpb.PlacementState.LastRecovery
-	2,  // 71: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
-	1,  // 72: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	63, // 73: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	64, // 74: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	65, // 75: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	18, // 76: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
-	16, // 77: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	66, // 78: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	16, // 79: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	67, // 80: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	19, // 81: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
-	77, // [77:82] is the sub-list for method output_type
-	72, // [72:77] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	61, // 66: kvdpb.PlacementState.rollback:type_name -> kvdpb.RollbackReport
+	4,  // 67: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
+	3,  // 68: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
+	62, // 69: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
+	63, // 70: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
+	20, // 71: kvdpb.PlacementState.last_recovery:type_name -> kvdpb.PlacementState.LastRecovery
+	2,  // 72: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
+	1,  // 73: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	64, // 74: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	65, // 75: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	66, // 76: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	18, // 77: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
+	16, // 78: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	67, // 79: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	16, // 80: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	68, // 81: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	19, // 82: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
+	78, // [78:83] is the sub-list for method output_type
+	73, // [73:78] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }

@@ -667,6 +667,7 @@ type StandbyCommand struct {
 	//	*StandbyCommand_Comparison
 	//	*StandbyCommand_KeepUsers
 	//	*StandbyCommand_Finish
+	//	*StandbyCommand_Rollback
 	Step          isStandbyCommand_Step `protobuf_oneof:"step"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -797,6 +798,15 @@ func (x *StandbyCommand) GetFinish() *StandbyFinish {
 	return nil
 }
 
+func (x *StandbyCommand) GetRollback() *RollbackReport {
+	if x != nil {
+		if x, ok := x.Step.(*StandbyCommand_Rollback); ok {
+			return x.Rollback
+		}
+	}
+	return nil
+}
+
 type isStandbyCommand_Step interface {
 	isStandbyCommand_Step()
 }
@@ -842,6 +852,12 @@ type StandbyCommand_Finish struct {
 	Finish *StandbyFinish `protobuf:"bytes,10,opt,name=finish,proto3,oneof"`
 }
 
+type StandbyCommand_Rollback struct {
+	// rollback replaces PlacementState.rollback, or removes it if it names no etcd. It needs no
+	// standby. Since level 11.
+	Rollback *RollbackReport `protobuf:"bytes,30,opt,name=rollback,proto3,oneof"`
+}
+
 func (*StandbyCommand_Follow) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Copy) isStandbyCommand_Step() {}
@@ -859,6 +875,90 @@ func (*StandbyCommand_Comparison) isStandbyCommand_Step() {}
 func (*StandbyCommand_KeepUsers) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Finish) isStandbyCommand_Step() {}
+
+func (*StandbyCommand_Rollback) isStandbyCommand_Step() {}
+
+// RollbackReport is the latest report of the process that keeps an etcd in sync for a rollback. It
+// is for display only.
+type RollbackReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// etcd lists the etcd's endpoints, and reached is its revision.
+	Etcd    string `protobuf:"bytes,1,opt,name=etcd,proto3" json:"etcd,omitempty"`
+	Reached int64  `protobuf:"varint,2,opt,name=reached,proto3" json:"reached,omitempty"`
+	// problem is the reason why replication makes no progress, or is empty.
+	Problem string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	// lost means that the etcd can no longer catch up.
+	Lost bool `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
+	// at_ms is when the report arrived, on the receiving member's clock.
+	AtMs          int64 `protobuf:"varint,5,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RollbackReport) Reset() {
+	*x = RollbackReport{}
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RollbackReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RollbackReport) ProtoMessage() {}
+
+func (x *RollbackReport) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RollbackReport.ProtoReflect.Descriptor instead.
+func (*RollbackReport) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RollbackReport) GetEtcd() string {
+	if x != nil {
+		return x.Etcd
+	}
+	return ""
+}
+
+func (x *RollbackReport) GetReached() int64 {
+	if x != nil {
+		return x.Reached
+	}
+	return 0
+}
+
+func (x *RollbackReport) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *RollbackReport) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+func (x *RollbackReport) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
 
 // StandbyFollow turns a cluster that was never written to into a standby. On a standby, it starts a
 // new session.
@@ -889,7 +989,7 @@ type StandbyFollow struct {
 
 func (x *StandbyFollow) Reset() {
 	*x = StandbyFollow{}
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1001,7 @@ func (x *StandbyFollow) String() string {
 func (*StandbyFollow) ProtoMessage() {}
 
 func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1014,7 @@ func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFollow.ProtoReflect.Descriptor instead.
 func (*StandbyFollow) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StandbyFollow) GetSource() uint64 {
@@ -1001,7 +1101,7 @@ type StandbyFinish struct {
 
 func (x *StandbyFinish) Reset() {
 	*x = StandbyFinish{}
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1113,7 @@ func (x *StandbyFinish) String() string {
 func (*StandbyFinish) ProtoMessage() {}
 
 func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1126,7 @@ func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFinish.ProtoReflect.Descriptor instead.
 func (*StandbyFinish) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StandbyFinish) GetUsers() *AuthState {
@@ -1060,7 +1160,7 @@ type StandbyCopy struct {
 
 func (x *StandbyCopy) Reset() {
 	*x = StandbyCopy{}
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1172,7 @@ func (x *StandbyCopy) String() string {
 func (*StandbyCopy) ProtoMessage() {}
 
 func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1185,7 @@ func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopy.ProtoReflect.Descriptor instead.
 func (*StandbyCopy) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StandbyCopy) GetExact() int64 {
@@ -1107,7 +1207,7 @@ type StandbyAdvance struct {
 
 func (x *StandbyAdvance) Reset() {
 	*x = StandbyAdvance{}
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1219,7 @@ func (x *StandbyAdvance) String() string {
 func (*StandbyAdvance) ProtoMessage() {}
 
 func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1232,7 @@ func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyAdvance.ProtoReflect.Descriptor instead.
 func (*StandbyAdvance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StandbyAdvance) GetFrom() int64 {
@@ -1160,7 +1260,7 @@ type StandbyOpen struct {
 
 func (x *StandbyOpen) Reset() {
 	*x = StandbyOpen{}
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1272,7 @@ func (x *StandbyOpen) String() string {
 func (*StandbyOpen) ProtoMessage() {}
 
 func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1285,7 @@ func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpen.ProtoReflect.Descriptor instead.
 func (*StandbyOpen) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StandbyOpen) GetRevision() int64 {
@@ -1222,7 +1322,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1334,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1347,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HistoryEvent) GetRevision() int64 {
@@ -1328,7 +1428,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1440,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1453,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HistoryRequest) GetShard() uint64 {
@@ -1416,7 +1516,7 @@ type HistoryHash struct {
 
 func (x *HistoryHash) Reset() {
 	*x = HistoryHash{}
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1528,7 @@ func (x *HistoryHash) String() string {
 func (*HistoryHash) ProtoMessage() {}
 
 func (x *HistoryHash) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1541,7 @@ func (x *HistoryHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHash.ProtoReflect.Descriptor instead.
 func (*HistoryHash) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HistoryHash) GetFrom() int64 {
@@ -1476,7 +1576,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1588,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1601,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HistoryAnswer) GetFailure() []byte {
@@ -1547,7 +1647,7 @@ type StandbyStatusRequest struct {
 
 func (x *StandbyStatusRequest) Reset() {
 	*x = StandbyStatusRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1659,7 @@ func (x *StandbyStatusRequest) String() string {
 func (*StandbyStatusRequest) ProtoMessage() {}
 
 func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1672,7 @@ func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatusRequest.ProtoReflect.Descriptor instead.
 func (*StandbyStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
 }
 
 // StandbyStatus is the state and progress of a standby.
@@ -1594,14 +1694,16 @@ type StandbyStatus struct {
 	// incarnation is the cluster's incarnation ID, or 0 for a migration's source below level 7.
 	Incarnation uint64 `protobuf:"fixed64,7,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// restored is set if a backup was restored into the running cluster.
-	Restored      *StandbyOrigin `protobuf:"bytes,8,opt,name=restored,proto3" json:"restored,omitempty"`
+	Restored *StandbyOrigin `protobuf:"bytes,8,opt,name=restored,proto3" json:"restored,omitempty"`
+	// rollback is set if an etcd has been kept in sync with this cluster.
+	Rollback      *RollbackReport `protobuf:"bytes,30,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyStatus) Reset() {
 	*x = StandbyStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1613,7 +1715,7 @@ func (x *StandbyStatus) String() string {
 func (*StandbyStatus) ProtoMessage() {}
 
 func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1626,7 +1728,7 @@ func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
 func (*StandbyStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StandbyStatus) GetStandby() *Standby {
@@ -1685,6 +1787,13 @@ func (x *StandbyStatus) GetRestored() *StandbyOrigin {
 	return nil
 }
 
+func (x *StandbyStatus) GetRollback() *RollbackReport {
+	if x != nil {
+		return x.Rollback
+	}
+	return nil
+}
+
 // MigrationCapabilities describes what a member can do as the source or destination of a migration.
 type MigrationCapabilities struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1703,7 +1812,7 @@ type MigrationCapabilities struct {
 
 func (x *MigrationCapabilities) Reset() {
 	*x = MigrationCapabilities{}
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +1824,7 @@ func (x *MigrationCapabilities) String() string {
 func (*MigrationCapabilities) ProtoMessage() {}
 
 func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +1837,7 @@ func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationCapabilities.ProtoReflect.Descriptor instead.
 func (*MigrationCapabilities) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MigrationCapabilities) GetStopsRenewals() bool {
@@ -1765,13 +1874,14 @@ type StandbyTellRequest struct {
 	Session       uint64             `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Progress      *StandbyProgress   `protobuf:"bytes,2,opt,name=progress,proto3" json:"progress,omitempty"`
 	Comparison    *StandbyComparison `protobuf:"bytes,3,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Rollback      *RollbackReport    `protobuf:"bytes,30,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyTellRequest) Reset() {
 	*x = StandbyTellRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1893,7 @@ func (x *StandbyTellRequest) String() string {
 func (*StandbyTellRequest) ProtoMessage() {}
 
 func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1906,7 @@ func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTellRequest.ProtoReflect.Descriptor instead.
 func (*StandbyTellRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StandbyTellRequest) GetSession() uint64 {
@@ -1820,6 +1930,13 @@ func (x *StandbyTellRequest) GetComparison() *StandbyComparison {
 	return nil
 }
 
+func (x *StandbyTellRequest) GetRollback() *RollbackReport {
+	if x != nil {
+		return x.Rollback
+	}
+	return nil
+}
+
 type StandbyCopyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1830,7 +1947,7 @@ type StandbyCopyRequest struct {
 
 func (x *StandbyCopyRequest) Reset() {
 	*x = StandbyCopyRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1842,7 +1959,7 @@ func (x *StandbyCopyRequest) String() string {
 func (*StandbyCopyRequest) ProtoMessage() {}
 
 func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1855,7 +1972,7 @@ func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopyRequest.ProtoReflect.Descriptor instead.
 func (*StandbyCopyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StandbyCopyRequest) GetSession() uint64 {
@@ -1894,7 +2011,7 @@ type StandbyWrite struct {
 
 func (x *StandbyWrite) Reset() {
 	*x = StandbyWrite{}
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2023,7 @@ func (x *StandbyWrite) String() string {
 func (*StandbyWrite) ProtoMessage() {}
 
 func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2036,7 @@ func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWrite.ProtoReflect.Descriptor instead.
 func (*StandbyWrite) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StandbyWrite) GetSession() uint64 {
@@ -1975,7 +2092,7 @@ type StandbyLease struct {
 
 func (x *StandbyLease) Reset() {
 	*x = StandbyLease{}
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2104,7 @@ func (x *StandbyLease) String() string {
 func (*StandbyLease) ProtoMessage() {}
 
 func (x *StandbyLease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2117,7 @@ func (x *StandbyLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyLease.ProtoReflect.Descriptor instead.
 func (*StandbyLease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StandbyLease) GetId() int64 {
@@ -2031,7 +2148,7 @@ type StandbyUsersRequest struct {
 
 func (x *StandbyUsersRequest) Reset() {
 	*x = StandbyUsersRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2160,7 @@ func (x *StandbyUsersRequest) String() string {
 func (*StandbyUsersRequest) ProtoMessage() {}
 
 func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2056,7 +2173,7 @@ func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyUsersRequest.ProtoReflect.Descriptor instead.
 func (*StandbyUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StandbyUsersRequest) GetSession() uint64 {
@@ -2091,7 +2208,7 @@ type StandbyKeysRequest struct {
 
 func (x *StandbyKeysRequest) Reset() {
 	*x = StandbyKeysRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[25]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2220,7 @@ func (x *StandbyKeysRequest) String() string {
 func (*StandbyKeysRequest) ProtoMessage() {}
 
 func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[25]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2233,7 @@ func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysRequest.ProtoReflect.Descriptor instead.
 func (*StandbyKeysRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StandbyKeysRequest) GetSession() uint64 {
@@ -2143,7 +2260,7 @@ type StandbyKeysResponse struct {
 
 func (x *StandbyKeysResponse) Reset() {
 	*x = StandbyKeysResponse{}
-	mi := &file_kvdpb_standby_proto_msgTypes[26]
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2155,7 +2272,7 @@ func (x *StandbyKeysResponse) String() string {
 func (*StandbyKeysResponse) ProtoMessage() {}
 
 func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[26]
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2168,7 +2285,7 @@ func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysResponse.ProtoReflect.Descriptor instead.
 func (*StandbyKeysResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StandbyKeysResponse) GetKeys() [][]byte {
@@ -2196,7 +2313,7 @@ type StandbyOpenRequest struct {
 
 func (x *StandbyOpenRequest) Reset() {
 	*x = StandbyOpenRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2325,7 @@ func (x *StandbyOpenRequest) String() string {
 func (*StandbyOpenRequest) ProtoMessage() {}
 
 func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2338,7 @@ func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpenRequest.ProtoReflect.Descriptor instead.
 func (*StandbyOpenRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StandbyOpenRequest) GetSession() uint64 {
@@ -2254,7 +2371,7 @@ type RestoreBeginRequest struct {
 
 func (x *RestoreBeginRequest) Reset() {
 	*x = RestoreBeginRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2266,7 +2383,7 @@ func (x *RestoreBeginRequest) String() string {
 func (*RestoreBeginRequest) ProtoMessage() {}
 
 func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2279,7 +2396,7 @@ func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBeginRequest.ProtoReflect.Descriptor instead.
 func (*RestoreBeginRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RestoreBeginRequest) GetSource() uint64 {
@@ -2329,7 +2446,7 @@ type RestoreRange struct {
 
 func (x *RestoreRange) Reset() {
 	*x = RestoreRange{}
-	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2341,7 +2458,7 @@ func (x *RestoreRange) String() string {
 func (*RestoreRange) ProtoMessage() {}
 
 func (x *RestoreRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2354,7 +2471,7 @@ func (x *RestoreRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRange.ProtoReflect.Descriptor instead.
 func (*RestoreRange) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RestoreRange) GetStart() []byte {
@@ -2386,7 +2503,7 @@ type RestoreBatch struct {
 
 func (x *RestoreBatch) Reset() {
 	*x = RestoreBatch{}
-	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2515,7 @@ func (x *RestoreBatch) String() string {
 func (*RestoreBatch) ProtoMessage() {}
 
 func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2528,7 @@ func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBatch.ProtoReflect.Descriptor instead.
 func (*RestoreBatch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RestoreBatch) GetSession() uint64 {
@@ -2453,7 +2570,7 @@ type RestoreInspectRequest struct {
 
 func (x *RestoreInspectRequest) Reset() {
 	*x = RestoreInspectRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2582,7 @@ func (x *RestoreInspectRequest) String() string {
 func (*RestoreInspectRequest) ProtoMessage() {}
 
 func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2595,7 @@ func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreInspectRequest.ProtoReflect.Descriptor instead.
 func (*RestoreInspectRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RestoreInspectRequest) GetSession() uint64 {
@@ -2514,7 +2631,7 @@ type RestoreRangeStatus struct {
 
 func (x *RestoreRangeStatus) Reset() {
 	*x = RestoreRangeStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	mi := &file_kvdpb_standby_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2643,7 @@ func (x *RestoreRangeStatus) String() string {
 func (*RestoreRangeStatus) ProtoMessage() {}
 
 func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	mi := &file_kvdpb_standby_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2656,7 @@ func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRangeStatus.ProtoReflect.Descriptor instead.
 func (*RestoreRangeStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RestoreRangeStatus) GetReached() int64 {
@@ -2569,7 +2686,7 @@ type RestoreFinishRequest struct {
 
 func (x *RestoreFinishRequest) Reset() {
 	*x = RestoreFinishRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[33]
+	mi := &file_kvdpb_standby_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2698,7 @@ func (x *RestoreFinishRequest) String() string {
 func (*RestoreFinishRequest) ProtoMessage() {}
 
 func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[33]
+	mi := &file_kvdpb_standby_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2711,7 @@ func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFinishRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFinishRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{33}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RestoreFinishRequest) GetSession() uint64 {
@@ -2678,7 +2795,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\x12,\n" +
 	"\x06fences\x18\x05 \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\x12/\n" +
 	"\arestore\x18\x06 \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12\x12\n" +
-	"\x04bump\x18\a \x01(\x03R\x04bump\"\xd6\x03\n" +
+	"\x04bump\x18\a \x01(\x03R\x04bump\"\x8b\x04\n" +
 	"\x0eStandbyCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12.\n" +
 	"\x06follow\x18\x02 \x01(\v2\x14.kvdpb.StandbyFollowH\x00R\x06follow\x12(\n" +
@@ -2693,8 +2810,15 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
 	"keep_users\x18\t \x01(\bH\x00R\tkeepUsers\x12.\n" +
 	"\x06finish\x18\n" +
-	" \x01(\v2\x14.kvdpb.StandbyFinishH\x00R\x06finishB\x06\n" +
-	"\x04step\"\xcc\x02\n" +
+	" \x01(\v2\x14.kvdpb.StandbyFinishH\x00R\x06finish\x123\n" +
+	"\brollback\x18\x1e \x01(\v2\x15.kvdpb.RollbackReportH\x00R\brollbackB\x06\n" +
+	"\x04step\"\x81\x01\n" +
+	"\x0eRollbackReport\x12\x12\n" +
+	"\x04etcd\x18\x01 \x01(\tR\x04etcd\x12\x18\n" +
+	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x12\n" +
+	"\x04lost\x18\x04 \x01(\bR\x04lost\x12\x13\n" +
+	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\xcc\x02\n" +
 	"\rStandbyFollow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -2745,7 +2869,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x12\n" +
 	"\x04hash\x18\x05 \x01(\aR\x04hash\"\x16\n" +
-	"\x14StandbyStatusRequest\"\xc8\x02\n" +
+	"\x14StandbyStatusRequest\"\xfb\x02\n" +
 	"\rStandbyStatus\x12(\n" +
 	"\astandby\x18\x01 \x01(\v2\x0e.kvdpb.StandbyR\astandby\x12\x18\n" +
 	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
@@ -2754,19 +2878,21 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x06now_ms\x18\x05 \x01(\x03R\x05nowMs\x12@\n" +
 	"\fcapabilities\x18\x06 \x01(\v2\x1c.kvdpb.MigrationCapabilitiesR\fcapabilities\x12 \n" +
 	"\vincarnation\x18\a \x01(\x06R\vincarnation\x120\n" +
-	"\brestored\x18\b \x01(\v2\x14.kvdpb.StandbyOriginR\brestored\"\xc5\x01\n" +
+	"\brestored\x18\b \x01(\v2\x14.kvdpb.StandbyOriginR\brestored\x121\n" +
+	"\brollback\x18\x1e \x01(\v2\x15.kvdpb.RollbackReportR\brollback\"\xc5\x01\n" +
 	"\x15MigrationCapabilities\x12%\n" +
 	"\x0estops_renewals\x18\x01 \x01(\bR\rstopsRenewals\x12*\n" +
 	"\x11max_request_bytes\x18\x02 \x01(\x04R\x0fmaxRequestBytes\x128\n" +
 	"\rtenant_limits\x18\x03 \x01(\v2\x13.kvdpb.TenantLimitsR\ftenantLimits\x12\x1f\n" +
 	"\vstops_reads\x18\x04 \x01(\bR\n" +
-	"stopsReads\"\x9c\x01\n" +
+	"stopsReads\"\xcf\x01\n" +
 	"\x12StandbyTellRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x16.kvdpb.StandbyProgressR\bprogress\x128\n" +
 	"\n" +
 	"comparison\x18\x03 \x01(\v2\x18.kvdpb.StandbyComparisonR\n" +
-	"comparison\"D\n" +
+	"comparison\x121\n" +
+	"\brollback\x18\x1e \x01(\v2\x15.kvdpb.RollbackReportR\brollback\"D\n" +
 	"\x12StandbyCopyRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05exact\x18\x02 \x01(\x03R\x05exact\"\xca\x01\n" +
@@ -2849,7 +2975,7 @@ func file_kvdpb_standby_proto_rawDescGZIP() []byte {
 	return file_kvdpb_standby_proto_rawDescData
 }
 
-var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_kvdpb_standby_proto_goTypes = []any{
 	(*Standby)(nil),               // 0: kvdpb.Standby
 	(*StandbyRestore)(nil),        // 1: kvdpb.StandbyRestore
@@ -2859,34 +2985,35 @@ var file_kvdpb_standby_proto_goTypes = []any{
 	(*StandbyComparison)(nil),     // 5: kvdpb.StandbyComparison
 	(*StandbyOrigin)(nil),         // 6: kvdpb.StandbyOrigin
 	(*StandbyCommand)(nil),        // 7: kvdpb.StandbyCommand
-	(*StandbyFollow)(nil),         // 8: kvdpb.StandbyFollow
-	(*StandbyFinish)(nil),         // 9: kvdpb.StandbyFinish
-	(*StandbyCopy)(nil),           // 10: kvdpb.StandbyCopy
-	(*StandbyAdvance)(nil),        // 11: kvdpb.StandbyAdvance
-	(*StandbyOpen)(nil),           // 12: kvdpb.StandbyOpen
-	(*HistoryEvent)(nil),          // 13: kvdpb.HistoryEvent
-	(*HistoryRequest)(nil),        // 14: kvdpb.HistoryRequest
-	(*HistoryHash)(nil),           // 15: kvdpb.HistoryHash
-	(*HistoryAnswer)(nil),         // 16: kvdpb.HistoryAnswer
-	(*StandbyStatusRequest)(nil),  // 17: kvdpb.StandbyStatusRequest
-	(*StandbyStatus)(nil),         // 18: kvdpb.StandbyStatus
-	(*MigrationCapabilities)(nil), // 19: kvdpb.MigrationCapabilities
-	(*StandbyTellRequest)(nil),    // 20: kvdpb.StandbyTellRequest
-	(*StandbyCopyRequest)(nil),    // 21: kvdpb.StandbyCopyRequest
-	(*StandbyWrite)(nil),          // 22: kvdpb.StandbyWrite
-	(*StandbyLease)(nil),          // 23: kvdpb.StandbyLease
-	(*StandbyUsersRequest)(nil),   // 24: kvdpb.StandbyUsersRequest
-	(*StandbyKeysRequest)(nil),    // 25: kvdpb.StandbyKeysRequest
-	(*StandbyKeysResponse)(nil),   // 26: kvdpb.StandbyKeysResponse
-	(*StandbyOpenRequest)(nil),    // 27: kvdpb.StandbyOpenRequest
-	(*RestoreBeginRequest)(nil),   // 28: kvdpb.RestoreBeginRequest
-	(*RestoreRange)(nil),          // 29: kvdpb.RestoreRange
-	(*RestoreBatch)(nil),          // 30: kvdpb.RestoreBatch
-	(*RestoreInspectRequest)(nil), // 31: kvdpb.RestoreInspectRequest
-	(*RestoreRangeStatus)(nil),    // 32: kvdpb.RestoreRangeStatus
-	(*RestoreFinishRequest)(nil),  // 33: kvdpb.RestoreFinishRequest
-	(*AuthState)(nil),             // 34: kvdpb.AuthState
-	(*TenantLimits)(nil),          // 35: kvdpb.TenantLimits
+	(*RollbackReport)(nil),        // 8: kvdpb.RollbackReport
+	(*StandbyFollow)(nil),         // 9: kvdpb.StandbyFollow
+	(*StandbyFinish)(nil),         // 10: kvdpb.StandbyFinish
+	(*StandbyCopy)(nil),           // 11: kvdpb.StandbyCopy
+	(*StandbyAdvance)(nil),        // 12: kvdpb.StandbyAdvance
+	(*StandbyOpen)(nil),           // 13: kvdpb.StandbyOpen
+	(*HistoryEvent)(nil),          // 14: kvdpb.HistoryEvent
+	(*HistoryRequest)(nil),        // 15: kvdpb.HistoryRequest
+	(*HistoryHash)(nil),           // 16: kvdpb.HistoryHash
+	(*HistoryAnswer)(nil),         // 17: kvdpb.HistoryAnswer
+	(*StandbyStatusRequest)(nil),  // 18: kvdpb.StandbyStatusRequest
+	(*StandbyStatus)(nil),         // 19: kvdpb.StandbyStatus
+	(*MigrationCapabilities)(nil), // 20: kvdpb.MigrationCapabilities
+	(*StandbyTellRequest)(nil),    // 21: kvdpb.StandbyTellRequest
+	(*StandbyCopyRequest)(nil),    // 22: kvdpb.StandbyCopyRequest
+	(*StandbyWrite)(nil),          // 23: kvdpb.StandbyWrite
+	(*StandbyLease)(nil),          // 24: kvdpb.StandbyLease
+	(*StandbyUsersRequest)(nil),   // 25: kvdpb.StandbyUsersRequest
+	(*StandbyKeysRequest)(nil),    // 26: kvdpb.StandbyKeysRequest
+	(*StandbyKeysResponse)(nil),   // 27: kvdpb.StandbyKeysResponse
+	(*StandbyOpenRequest)(nil),    // 28: kvdpb.StandbyOpenRequest
+	(*RestoreBeginRequest)(nil),   // 29: kvdpb.RestoreBeginRequest
+	(*RestoreRange)(nil),          // 30: kvdpb.RestoreRange
+	(*RestoreBatch)(nil),          // 31: kvdpb.RestoreBatch
+	(*RestoreInspectRequest)(nil), // 32: kvdpb.RestoreInspectRequest
+	(*RestoreRangeStatus)(nil),    // 33: kvdpb.RestoreRangeStatus
+	(*RestoreFinishRequest)(nil),  // 34: kvdpb.RestoreFinishRequest
+	(*AuthState)(nil),             // 35: kvdpb.AuthState
+	(*TenantLimits)(nil),          // 36: kvdpb.TenantLimits
 }
 var file_kvdpb_standby_proto_depIdxs = []int32{
 	4,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
@@ -2896,70 +3023,73 @@ var file_kvdpb_standby_proto_depIdxs = []int32{
 	2,  // 4: kvdpb.Standby.restore_options:type_name -> kvdpb.RestoreOptions
 	3,  // 5: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
 	1,  // 6: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
-	8,  // 7: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
-	10, // 8: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
-	11, // 9: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	34, // 10: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
-	12, // 11: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
+	9,  // 7: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
+	11, // 8: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
+	12, // 9: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
+	35, // 10: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	13, // 11: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
 	4,  // 12: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
 	5,  // 13: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
-	9,  // 14: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
-	1,  // 15: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
-	2,  // 16: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
-	34, // 17: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
-	13, // 18: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
-	15, // 19: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
-	0,  // 20: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
-	6,  // 21: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	19, // 22: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
-	6,  // 23: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
-	35, // 24: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
-	4,  // 25: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	5,  // 26: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	13, // 27: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	23, // 28: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	34, // 29: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	1,  // 30: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
-	2,  // 31: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
-	29, // 32: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
-	13, // 33: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
-	23, // 34: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
-	29, // 35: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
-	15, // 36: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
-	34, // 37: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
-	14, // 38: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	14, // 39: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	8,  // 40: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	21, // 41: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	22, // 42: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	24, // 43: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	25, // 44: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	27, // 45: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	20, // 46: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	17, // 47: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	28, // 48: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
-	30, // 49: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
-	31, // 50: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
-	33, // 51: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
-	16, // 52: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	16, // 53: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	18, // 54: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	18, // 55: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	18, // 56: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	18, // 57: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	26, // 58: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	18, // 59: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	18, // 60: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	18, // 61: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	18, // 62: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
-	32, // 63: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
-	32, // 64: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
-	18, // 65: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
-	52, // [52:66] is the sub-list for method output_type
-	38, // [38:52] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	10, // 14: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
+	8,  // 15: kvdpb.StandbyCommand.rollback:type_name -> kvdpb.RollbackReport
+	1,  // 16: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
+	2,  // 17: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
+	35, // 18: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
+	14, // 19: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
+	16, // 20: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
+	0,  // 21: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
+	6,  // 22: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
+	20, // 23: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	6,  // 24: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
+	8,  // 25: kvdpb.StandbyStatus.rollback:type_name -> kvdpb.RollbackReport
+	36, // 26: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	4,  // 27: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	5,  // 28: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	8,  // 29: kvdpb.StandbyTellRequest.rollback:type_name -> kvdpb.RollbackReport
+	14, // 30: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	24, // 31: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	35, // 32: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	1,  // 33: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
+	2,  // 34: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
+	30, // 35: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
+	14, // 36: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
+	24, // 37: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
+	30, // 38: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
+	16, // 39: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
+	35, // 40: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
+	15, // 41: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	15, // 42: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	9,  // 43: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	22, // 44: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	23, // 45: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	25, // 46: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	26, // 47: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	28, // 48: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	21, // 49: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	18, // 50: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	29, // 51: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
+	31, // 52: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
+	32, // 53: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
+	34, // 54: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
+	17, // 55: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	17, // 56: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	19, // 57: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	19, // 58: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	19, // 59: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	19, // 60: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	27, // 61: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	19, // 62: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	19, // 63: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	19, // 64: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	19, // 65: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
+	33, // 66: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
+	33, // 67: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
+	19, // 68: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
+	55, // [55:69] is the sub-list for method output_type
+	41, // [41:55] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }
@@ -2979,6 +3109,7 @@ func file_kvdpb_standby_proto_init() {
 		(*StandbyCommand_Comparison)(nil),
 		(*StandbyCommand_KeepUsers)(nil),
 		(*StandbyCommand_Finish)(nil),
+		(*StandbyCommand_Rollback)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2986,7 +3117,7 @@ func file_kvdpb_standby_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_standby_proto_rawDesc), len(file_kvdpb_standby_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

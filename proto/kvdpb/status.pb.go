@@ -64,6 +64,10 @@ const (
 	Problem_STANDBY_BEHIND Problem_Kind = 160
 	// STANDBY_DIVERGED: a standby differs from its source.
 	Problem_STANDBY_DIVERGED Problem_Kind = 161
+	// ROLLBACK_STOPPED: replication to a rollback's etcd fails. As a warning, it is not running.
+	Problem_ROLLBACK_STOPPED Problem_Kind = 162
+	// ROLLBACK_LOST: a rollback's etcd can no longer catch up.
+	Problem_ROLLBACK_LOST Problem_Kind = 163
 	// TENANT_IN_TROUBLE: a tenant is unhealthy.
 	Problem_TENANT_IN_TROUBLE Problem_Kind = 17
 	// LINK_BROKEN: two running members lack a connection, or reach each other only through a third
@@ -123,6 +127,8 @@ var (
 		16:  "BACKUP_BEHIND",
 		160: "STANDBY_BEHIND",
 		161: "STANDBY_DIVERGED",
+		162: "ROLLBACK_STOPPED",
+		163: "ROLLBACK_LOST",
 		17:  "TENANT_IN_TROUBLE",
 		30:  "LINK_BROKEN",
 		31:  "DISK_SLOW",
@@ -159,6 +165,8 @@ var (
 		"BACKUP_BEHIND":               16,
 		"STANDBY_BEHIND":              160,
 		"STANDBY_DIVERGED":            161,
+		"ROLLBACK_STOPPED":            162,
+		"ROLLBACK_LOST":               163,
 		"TENANT_IN_TROUBLE":           17,
 		"LINK_BROKEN":                 30,
 		"DISK_SLOW":                   31,
@@ -2792,7 +2800,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\x9a\a\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xc5\a\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2801,7 +2809,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xc9\x05\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xf4\x05\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2826,6 +2834,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rBACKUP_BEHIND\x10\x10\x12\x13\n" +
 	"\x0eSTANDBY_BEHIND\x10\xa0\x01\x12\x15\n" +
 	"\x10STANDBY_DIVERGED\x10\xa1\x01\x12\x15\n" +
+	"\x10ROLLBACK_STOPPED\x10\xa2\x01\x12\x12\n" +
+	"\rROLLBACK_LOST\x10\xa3\x01\x12\x15\n" +
 	"\x11TENANT_IN_TROUBLE\x10\x11\x12\x0f\n" +
 	"\vLINK_BROKEN\x10\x1e\x12\r\n" +
 	"\tDISK_SLOW\x10\x1f\x12\x11\n" +

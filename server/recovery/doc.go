@@ -3,7 +3,9 @@
 //
 // # Protocol
 //
-// The member that kvctl calls is the coordinator.
+// The member that kvctl calls is the coordinator. It plans with the newest member list that any
+// peer has (see host.Roster). After step 1, it delegates to the survivor with the lowest ID, so
+// concurrent commands at different members cannot abort each other.
 //
 //  1. Pause. Every survivor restarts within its process, but starts no replica. It then serves only
 //     the recovery, and identifies this pause by a random number.

@@ -54,8 +54,7 @@ func refuse(format string, args ...any) error {
 
 // split divides the members that this member knows into the lost and the other ones.
 func (n *Node) split(l names) (lost, others []*kvdpb.Member) {
-	v := n.cluster.Placement.View()
-	for _, m := range slices.Concat(v.Members, v.Departing) {
+	for _, m := range n.members() {
 		if l.has(m) {
 			lost = append(lost, m)
 		} else {
@@ -75,7 +74,7 @@ func (n *Node) checkLost(ctx context.Context, lost, others []*kvdpb.Member, surv
 		if slices.ContainsFunc(others, func(m *kvdpb.Member) bool { return joining.SharesURL(m.PeerUrls, urls) }) {
 			return false, nil // the member's replacement would respond
 		}
-		return joining.IsRunning(ctx, n.host.Config, n.host.Identity.Cluster, urls)
+		return n.host.Identity.Responds(ctx, n.host.Config, id, urls)
 	})
 	if alive := slices.DeleteFunc(slices.Clone(lost), func(m *kvdpb.Member) bool { return !running[m.Id] }); len(alive) > 0 {
 		return refuse("cannot recover, because %s still responds: take it out of --lost, or stop it permanently first",
@@ -125,6 +124,9 @@ func (n *Node) plan(ctx context.Context, l names) (*forcenew.Plan, []*kvdpb.Surv
 		return nil, nil, err
 	}
 	surveys, err := n.survey(ctx, others)
+	if err == nil {
+		err = n.checkSurveyed(surveys)
+	}
 	if err != nil {
 		return nil, nil, err
 	}

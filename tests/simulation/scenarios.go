@@ -95,6 +95,8 @@ var scenarios = []scenario{
 	{name: "missed-cutover", members: 3, shards: 3, story: missCutover},
 	{name: "lost-quorum", members: 3, shards: 3, together: true, story: loseQuorum},
 	{name: "shard-lost-quorum", members: 5, shards: 4, together: true, story: loseShardQuorum},
+	{name: "missed-members", members: 5, shards: 2, together: true, allReplicas: true, flags: missedFlags, story: returnAfterReplacements},
+	{name: "missed-tenant-moves", members: 9, shards: 1, together: true, allReplicas: true, flags: missedFlags, story: missTenantMoves},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
 	{name: "revoke-under-faults", members: 3, shards: 1, together: true, story: revokeUnderFaults},
 	{name: "round-trips", members: 3, shards: 2, together: true, leaseReads: true, story: countRoundTrips},

@@ -28,6 +28,7 @@ type disaster struct {
 	// stores lists the host cluster and the tenants.
 	stores          []*witness
 	lost, survivors []*member
+	missed          missed
 	// plans holds the plan of each recovery that may have been carried out.
 	plans []*kvdpb.RecoveryPlan
 	// recovered is set if the last of them has removed all lost members.
@@ -51,6 +52,7 @@ func recoverWithDamage(s *spread) { (&disaster{spread: s, damages: true}).run() 
 func (d *disaster) run() {
 	d.build()
 	d.changeUsers()
+	d.missAddition()
 	for _, w := range d.stores {
 		w.start(d)
 	}
@@ -58,6 +60,7 @@ func (d *disaster) run() {
 	close(d.stop)
 	d.working.Wait()
 	d.operating.Wait()
+	d.awaitMissed()
 	var damaged *member
 	if d.damages {
 		damaged = d.damageSource()
@@ -138,6 +141,7 @@ func (d *disaster) destroy() {
 		n = 3 // no shard keeps its quorum, and each keeps two replicas
 	}
 	d.lost, d.survivors = order[:n:n], order[n:]
+	d.spareMissed()
 	reshapes := slices.DeleteFunc(slices.Clone(operations), func(o operation) bool {
 		return !slices.Contains([]string{"split", "merge", "move", "rebuild"}, o.name)
 	})
@@ -219,6 +223,7 @@ func (d *disaster) recover() {
 	for range d.rng.IntN(3) {
 		d.interrupt(pick(d.rng, d.survivors))
 	}
+	defer d.compete()()
 	d.until(completionTimeout, "the recovery", func(context.Context) error {
 		return within(completionTimeout, func(ctx context.Context) error {
 			plan, err := admin.Recover(ctx, pick(d.rng, d.survivors).recovery(), d.request(d.lost), func(*kvdpb.RecoverResponse) {})
@@ -265,7 +270,7 @@ func (d *disaster) interrupt(via *member) {
 		victim.Await(pick(d.rng, []whole.Event{whole.Synced, whole.Rename}), 1+d.rng.IntN(30), 3*time.Second)
 	}
 	switch fault := d.rng.IntN(4); {
-	case fault == 0 && len(d.survivors) > 1 && !d.damages:
+	case fault == 0 && len(d.survivors) > 1 && !d.damages && victim != d.missed.added:
 		d.Note("FAULT %s is lost too", victim.Name)
 		victim.PowerOff()
 		d.survivors = slices.DeleteFunc(d.survivors, func(m *member) bool { return m == victim })
