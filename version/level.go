@@ -94,6 +94,9 @@ const (
 	//   - A tenant can be marked as open to clients without credentials.
 	//   - A restored tenant records how far its revision was raised.
 	//   - Members request all sections of each other's reports with one call, Reports.Report.
+	//   - Shards record their partners in cross-shard commits, and a merge hands them over.
+	//   - The cluster state records the last recovery, and keeps the history before it.
+	//   - The cluster state records the last report of a rollback to etcd.
 	Level11
 
 	// Oldest is the lowest compatibility level at which this build serves. It is the highest level

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
@@ -14,18 +13,6 @@ import (
 	"github.com/kvd-io/kvd/feature/adopt/etcddir"
 	"github.com/kvd-io/kvd/feature/adopt/plan"
 )
-
-// store writes one row of a bucket.
-func (f *fixture) store(bucket string, key, value []byte) {
-	db, err := bbolt.Open(f.path("snap/db"), 0o600, &bbolt.Options{NoSync: true})
-	require.NoError(f, err)
-	require.NoError(f, db.Update(func(tx *bbolt.Tx) error {
-		b, err := tx.CreateBucketIfNotExists([]byte(bucket))
-		require.NoError(f, err)
-		return b.Put(key, value)
-	}))
-	require.NoError(f, db.Close())
-}
 
 // storeKey writes a version of a key, or for an empty value its deletion.
 func (f *fixture) storeKey(revision int64, key, value string) {
