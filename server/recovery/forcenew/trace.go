@@ -99,38 +99,63 @@ func (l local) traceLog(ctx context.Context, shard, replica uint64, s *storedSha
 	if err != nil {
 		return err
 	}
-	var first, sealed, merged int64
+	h := logHistory{splitAfter: map[uint64]int64{}, sealed: max(s.LastRevision, s.Absorbing.GetSeal().GetRevision())}
 	err = l.Logs.Retained(l.group(shard), replica, func(cmd []byte) error {
 		c, revision, err := txns.noteCommand(cmd)
-		first, sealed = cmp.Or(first, revision), cmp.Or(c.GetAbsorbChunk().GetSeal().GetRevision(), sealed)
-		if c.GetAbsorb() != nil {
-			merged = max(merged, cmp.Or(sealed, s.LastRevision), s.Absorbing.GetSeal().GetRevision())
-		}
-		if split := c.GetSplit(); split != nil {
-			end.Children = append(end.Children, split.Child.GetShard())
-		}
+		h.add(c, revision)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	end.Whole = log.Whole && merged == 0
+	end.Children, end.Whole = slices.Sorted(maps.Keys(h.splitAfter)), log.Whole && h.merged == 0
 	var horizon int64
 	// The first commits of a shard that was split off or restored are in another log.
 	if !log.Whole || s.Desc.GetParent() != 0 || s.Desc.GetRestored() {
 		err = l.Engine.Inspect(l.store(shard, replica), func(store *mvcc.Store) (err error) {
-			horizon, err = lastWrite(ctx, store, min(s.LastRevision, cmp.Or(first, math.MaxInt64)-1))
+			horizon, err = lastWrite(ctx, store, min(s.LastRevision, cmp.Or(h.first, math.MaxInt64)-1))
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
-	end.Horizon = new(max(horizon, merged))
+	end.Horizon = new(max(horizon, h.merged))
 	return l.Logs.Commands(l.group(shard), replica, s.applied, func(cmd []byte) error {
 		_, err := s.Foresee(cmd)
 		return err
 	})
+}
+
+// logHistory collects which of a shard's commits its log does not show.
+type logHistory struct {
+	// first is the revision from which on the log shows the shard's own commits. merged is the
+	// highest revision that a merge has brought from another shard's log.
+	first, merged int64
+	// reached is a revision that was assigned before the current entry. splitAfter holds its value
+	// at the split of each child.
+	reached    int64
+	splitAfter map[uint64]int64
+	// absorbing is the right shard of the current merge, and sealed bounds that shard's revisions.
+	absorbing uint64
+	sealed    int64
+}
+
+// add takes the results of traces.noteCommand.
+func (h *logHistory) add(c *kvdpb.ShardCommand, revision int64) {
+	h.first = cmp.Or(h.first, revision)
+	switch {
+	case c == nil:
+		h.reached = max(h.reached, revision)
+	case c.GetSplit() != nil:
+		h.splitAfter[c.GetSplit().Child.GetShard()] = h.reached
+	case c.GetAbsorbBegin() != nil:
+		h.absorbing = c.GetAbsorbBegin().Right
+	case c.GetAbsorbChunk().GetSeal() != nil:
+		h.sealed = c.GetAbsorbChunk().Seal.Revision
+	case c.GetAbsorb() != nil && h.sealed > h.splitAfter[h.absorbing]: // otherwise an unused child has returned
+		h.merged = max(h.merged, h.sealed)
+	}
 }
 
 // lastWrite returns an upper bound for the revisions up to limit at which a store has a change. A
