@@ -25,7 +25,8 @@ import (
 const (
 	// followupRetry is the pause after a failed request of the follow-up.
 	followupRetry = 250 * time.Millisecond
-	// keptInterval is how often a member checks whether it still needs the stores of replaced shards.
+	// keptInterval is how often a member checks whether it still needs the stores of replaced
+	// shards.
 	keptInterval = 2 * time.Second
 	// orphanTTL is the TTL in seconds of a lease whose record was lost. A client that still runs
 	// has that long to renew the lease.
@@ -56,8 +57,8 @@ func (c *Cluster) FollowUpOnRecovery() {
 	})
 }
 
-// releaseKeptStores deletes each store that a recovery has replaced, once the new shards of its keys
-// have all their replicas.
+// releaseKeptStores deletes each store that a recovery has replaced, once the new shards of its
+// keys have all their replicas.
 func (c *Cluster) releaseKeptStores(ctx context.Context) {
 	for c.persist(ctx, c.Placement.Barrier) {
 		v := c.Placement.View()

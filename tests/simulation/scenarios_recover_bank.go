@@ -161,7 +161,8 @@ func (w *witness) noteSurviving(d *disaster, damaged *member) {
 }
 
 // watchRecovery reads all accounts over and over, so that it sees the first state that a recovery
-// serves. If a replica is damaged, it also checks that the old stores outlast the new shards' copies.
+// serves. If a replica is damaged, it also checks that the old stores outlast the new shards'
+// copies.
 func (d *disaster) watchRecovery(damaged *member) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup

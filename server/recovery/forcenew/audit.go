@@ -25,8 +25,8 @@ var errOlderRelease = errors.New("a surviving member runs an older release, whic
 	"restart all surviving members with this release, which needs no quorum")
 
 // Audit completes the plan. It verifies the replicas that the plan builds on, and replaces those
-// that are corrupt. It then decides the undecided commits, and plans the revert of the partial ones.
-// If that cannot be exact, the plan says so, and follows choice.
+// that are corrupt. It then decides the undecided commits, and plans the revert of the partial
+// ones. If that cannot be exact, the plan says so, and follows choice.
 func (p *Plan) Audit(ctx context.Context, trace Tracer, choice kvdpb.PartialChoice) error {
 	verified := map[*kvdpb.ReplicaSurvey]bool{}
 	for audited := false; ; {

@@ -38,8 +38,8 @@ type Config struct {
 	Repeated bool
 }
 
-// Force commits a recovery whose only survivor is this member. The caller then installs it. After an
-// error, nothing has changed.
+// Force commits a recovery whose only survivor is this member. The caller then installs it. After
+// an error, nothing has changed.
 func Force(ctx context.Context, cfg Config) error {
 	p, err := cfg.plan(ctx)
 	if err != nil {

@@ -140,7 +140,8 @@ func (in inputs) plan() (*Plan, error) {
 	return p, p.rebuild()
 }
 
-// addTenant plans the recovery of a tenant, if it has lost a member, and gives hosts its new record.
+// addTenant plans the recovery of a tenant, if it has lost a member, and gives hosts its new
+// record.
 func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor) {
 	next := clusterstate.NextVersion(t)
 	affected := p.forced || hosts.leader.Restored
