@@ -70,12 +70,12 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 	t.Run("in a later cluster", func(t *testing.T) { checkRejected(t, build, f, late) })
 }
 
-// checkForced forces a new cluster from the member that lacks the last writes and the split. Each
-// transaction must be complete or absent.
+// checkForced forces a new cluster from the member that was killed last. Each transaction must be
+// complete or absent.
 func checkForced(t *testing.T, build steady.Build, f fixture) {
 	c := trio(t, build, f.level(t))
 	f.unpack(t, c.Dir)
-	alone := &cluster.Cluster{Members: c.Members[2:]}
+	alone := &cluster.Cluster{Members: c.Members[:1]}
 	alone.Members[0].SetArgs("--listen-peer-urls="+alone.Members[0].PeerURL, "--force-new-cluster")
 	require.NoError(t, alone.StartAll(testcluster.Context(t)))
 	checkRisen(t, alone, build)

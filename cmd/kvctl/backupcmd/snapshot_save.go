@@ -361,7 +361,8 @@ func describeGaps(gaps *kvdpb.SnapshotGaps) string {
 		fmt.Fprintf(&text, "  and %d more, which the member's log lists\n", more)
 	}
 	if r := gaps.Reverted; r.GetCount() > 0 {
-		fmt.Fprintf(&text, "Keys that have their earlier values, because only a part of their transaction has survived: %d\n%s", r.Count, output.RevertedKeys(r))
+		fmt.Fprintf(&text, "Keys that have their earlier values, because only a part of their transaction has survived: %d\n%s",
+			r.Count, output.RevertedKeys(r))
 	}
 	return text.String()
 }
