@@ -124,9 +124,10 @@ func TestProxyRenewsNoLeaseInAReplacedEtcd(t *testing.T) {
 	must(client.KeepAliveOnce(ctx, lease))
 
 	require.NoError(t, owner.Seal(ctx, admin, held.Revision))
-	short, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	require.ErrorIs(t, last(client.KeepAliveOnce(short, lease)), context.DeadlineExceeded)
+	// A deadline would also reach the proxy, and either side could report it first.
+	short, cancel := context.WithCancel(ctx)
+	time.AfterFunc(time.Second, cancel)
+	require.ErrorIs(t, last(client.KeepAliveOnce(short, lease)), context.Canceled)
 	require.NoError(t, owner.Lift(ctx, admin))
 	must(client.KeepAliveOnce(ctx, lease))
 }

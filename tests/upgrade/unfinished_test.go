@@ -51,7 +51,9 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		checkContents(t, c, build, f)
 		checkFinished(t, c, build)
 	})
-	t.Run("forced", func(t *testing.T) { checkForced(t, build, f) })
+	t.Run("forced", func(t *testing.T) { require.NotEmpty(t, checkForced(t, build, f, 0)) })
+	// This member lacks the last writes and the split, and its old logs cannot show what is partial.
+	t.Run("forced from behind", func(t *testing.T) { checkForced(t, build, f, 2, "--force-partial=rewind") })
 	late, ok := lateMembers[f.level(t)]
 	if !ok {
 		return
@@ -70,13 +72,13 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 	t.Run("in a later cluster", func(t *testing.T) { checkRejected(t, build, f, late) })
 }
 
-// checkForced forces a new cluster from the member that was killed last. Each transaction must be
-// complete or absent.
-func checkForced(t *testing.T, build steady.Build, f fixture) {
+// checkForced forces a new cluster from one member, and returns the keys of the transactions. Each
+// transaction must be complete or absent.
+func checkForced(t *testing.T, build steady.Build, f fixture, member int, flags ...string) map[string]string {
 	c := trio(t, build, f.level(t))
 	f.unpack(t, c.Dir)
-	alone := &cluster.Cluster{Members: c.Members[:1]}
-	alone.Members[0].SetArgs("--listen-peer-urls="+alone.Members[0].PeerURL, "--force-new-cluster")
+	alone := &cluster.Cluster{Members: c.Members[member : member+1]}
+	alone.Members[0].SetArgs(append(flags, "--listen-peer-urls="+alone.Members[0].PeerURL, "--force-new-cluster")...)
 	require.NoError(t, alone.StartAll(testcluster.Context(t)))
 	checkRisen(t, alone, build)
 	var streams []stream
@@ -87,12 +89,12 @@ func checkForced(t *testing.T, build steady.Build, f fixture) {
 	for _, kv := range got.Kvs {
 		values[string(kv.Key)] = string(kv.Value)
 	}
-	require.NotEmpty(t, values)
 	for _, s := range streams {
 		for _, key := range s.Keys {
 			require.Equal(t, values[s.Keys[0]], values[key], "%s must change together with %s", key, s.Keys[0])
 		}
 	}
+	return values
 }
 
 // checkRejected checks that a new cluster with the same flags rejects a member's old directory.
