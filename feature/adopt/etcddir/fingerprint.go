@@ -78,6 +78,9 @@ func (d *directory) fingerprint(info *Info) *fingerprinter {
 			f.First = e.index
 		}
 		f.entries = append(f.entries, e.trace.sum)
+		if f.NextWrite == 0 && e.index > applied && e.trace.writes {
+			f.NextWrite = e.index
+		}
 		for _, sum := range e.trace.puts {
 			f.logged[sum] = true
 		}
@@ -187,6 +190,8 @@ type trace struct {
 	puts []uint32
 	// parts names the parts of plan.Data that the entry may change.
 	parts []string
+	// writes is true if the entry may change keys or parts.
+	writes bool
 }
 
 // traceOf describes an entry and its InternalRaftRequest, if any. It reads single fields by their
@@ -200,6 +205,8 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 		switch field {
 		case 4: // put
 			t.addPut(message)
+		case 5: // delete_range
+			t.writes = true
 		case 6: // txn
 			txns = append(txns, message)
 		case 8: // lease_grant
@@ -214,6 +221,8 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 		switch field {
 		case 2: // request_put
 			t.addPut(message)
+		case 3: // request_delete_range
+			t.writes = true
 		case 4: // request_txn
 			txns = append(txns, message)
 		}
@@ -225,6 +234,7 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 			}
 		})
 	}
+	t.writes = t.writes || len(t.puts) > 0 || len(t.parts) > 0
 	return t
 }
 

@@ -85,3 +85,14 @@ func TestDatabaseProvesThatARemovalIsCommitted(t *testing.T) {
 	require.Len(t, f.inspect().Voters, 2)
 	require.Contains(t, f.inspect().Removed, uint64(3))
 }
+
+func TestNextWriteIsTheFirstPendingEntryThatMayWrite(t *testing.T) {
+	f := newFixture(t)
+	f.put("applied")
+	f.database("db", 1)
+	f.request(&pb.InternalRaftRequest{AuthRoleList: &pb.AuthRoleListRequest{}})
+	require.Zero(t, f.inspect().Fingerprint.NextWrite)
+	f.request(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{Key: []byte("applied")}})
+	f.put("later")
+	require.EqualValues(t, 3, f.inspect().Fingerprint.NextWrite)
+}

@@ -27,6 +27,8 @@ type Data struct {
 	Revision  int64 `json:"revision"`
 	// Unlogged is the revision of the newest row that no entry from First on can have written.
 	Unlogged int64 `json:"unlogged"`
+	// NextWrite is the first log entry after Applied that may change the database, or 0.
+	NextWrite uint64 `json:"next_write"`
 	// Parts holds the data that has no history.
 	Parts map[string]Part `json:"parts"`
 }
@@ -62,6 +64,12 @@ func (d *Data) window(o *Data) Window {
 // applied beyond o. The log has checksums, so it vouches for rows that no other database has.
 func (d *Data) contradicts(o *Data) bool {
 	return d.Revision > o.Revision && (d.Applied <= o.Applied || d.First <= o.Applied+1 && d.Unlogged > o.Revision)
+}
+
+// skips reports whether d has applied an entry that o has yet to apply and that may write, although
+// d has no more revisions than o. Either the entry wrote no key, or one of the indexes is wrong.
+func (d *Data) skips(o *Data) bool {
+	return o.NextWrite != 0 && o.NextWrite <= d.Applied && d.Revision <= o.Revision
 }
 
 // changedParts returns the kinds of parts that differ, although neither log has changed them since
@@ -163,13 +171,31 @@ func (c council) vote(newest *Report, passwords bool) Decision {
 	}
 	switch {
 	case len(ahead) == 0:
-		d.Action, d.Source = Wait, source
+		d.Action, d.Source = Wait, c.confirmed(source, rest)
 	case c.isMajority(len(ahead)):
 		d.Outliers = c.where(func(r *Report) bool { return !includes(ahead, r.Member) })
 	case c.isMajority(len(c.voters) - len(ahead)):
 		d.Outliers = ahead
 	}
 	return d
+}
+
+// confirmed returns source, unless a majority of the voters casts doubt on its applied index. A
+// wrong index would make the replay repeat or skip entries, so the newest log of that majority is
+// used instead. Failed writes and etcd 3.4 cause the same doubt on intact members, so it never
+// counts as a difference. intact holds the voters that agree with the source's data.
+func (c council) confirmed(source *Report, intact []*Report) *Report {
+	doubters := slices.DeleteFunc(slices.Clone(intact), func(r *Report) bool { return !r.Data.skips(&source.Data) && !source.Data.skips(&r.Data) })
+	if !c.isMajority(len(doubters)) || len(c.voters) != len(source.Members) {
+		return source
+	}
+	other := newestOf(doubters)
+	// A commit index that equals the applied index may only be a copy of it.
+	lacksCommitted := other.LastIndex < source.Data.Commit && source.Data.Commit > source.Data.Applied
+	if lacksCommitted || !sameMembers(other, source) || source.Unfit != "" || other.Unfit != "" {
+		return source
+	}
+	return other
 }
 
 // unsupported reports whether r has committed entries that the source lacks, or that too many

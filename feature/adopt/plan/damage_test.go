@@ -23,8 +23,12 @@ func (e *etcdState) rows() []uint64 {
 
 func (e *etcdState) data() Data {
 	skipped := etcdState{log: e.log, commit: max(e.unread, 1), restored: e.restored}
+	var next uint64
+	if e.commit < len(e.log) {
+		next = uint64(e.commit) + 1
+	}
 	return Data{
-		Applied: uint64(e.commit), Commit: uint64(e.commit), First: uint64(e.unread) + 1,
+		Applied: uint64(e.commit), Commit: uint64(e.commit), First: uint64(e.unread) + 1, NextWrite: next,
 		Revision: int64(len(e.rows())), Unlogged: int64(max(e.rotten, len(skipped.rows()))),
 	}
 }
@@ -219,4 +223,42 @@ func TestRemovalCountsIfAnyMemberKnowsThatItIsCommitted(t *testing.T) {
 	require.Equal(t, members([]uint64{3}), Decide(unaware, round).Missing)
 	round.Reports[1].Removed = []uint64{3}
 	require.Equal(t, Fence, Decide(unaware, round).Action)
+}
+
+func TestMemberWithADoubtfulIndexIsNotTheSource(t *testing.T) {
+	intact := Data{Applied: 21, Commit: 22, Revision: 9, NextWrite: 22}
+	low, high := Data{Applied: 17, Commit: 22, Revision: 9, NextWrite: 18}, Data{Applied: 53, Commit: 53, Revision: 9}
+	for name, c := range map[string]struct {
+		// The last member has the longest log.
+		data   []Data
+		source uint64
+	}{
+		"too low":               {[]Data{intact, intact, low}, 2},
+		"too high":              {[]Data{intact, intact, high}, 2},
+		"on another member":     {[]Data{intact, low, intact}, 3},
+		"no write in between":   {[]Data{intact, intact, {Applied: 17, Commit: 22, Revision: 9, NextWrite: 22}}, 3},
+		"behind":                {[]Data{intact, intact, {Applied: 17, Commit: 22, Revision: 5, NextWrite: 18}}, 3},
+		"no majority, no error": {[]Data{intact, low}, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			round := compared(len(c.data))
+			for id, r := range round.Reports {
+				r.Data, r.LastIndex = c.data[id-1], max(22+id, c.data[id-1].Applied)
+			}
+			d := decideCompared(round)
+			require.Equal(t, Fence, d.Action)
+			require.Equal(t, c.source, d.Source.Member)
+			require.Empty(t, d.Outliers)
+		})
+	}
+}
+
+// decideCompared returns the first member's decision, once all digests cover the right windows.
+func decideCompared(round Round) Decision {
+	for _, r := range round.Reports {
+		for id, o := range round.Reports {
+			r.Digests[id] = Digest{Window: r.Data.window(&o.Data), Log: 1}
+		}
+	}
+	return Decide(round.Reports[1], round)
 }

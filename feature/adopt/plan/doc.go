@@ -7,7 +7,8 @@
 //  1. Wait until every voter runs kvd. A member also asks those that have asked it, because its
 //     own log may list no current member.
 //  2. Compare the voters' data and logs, pair by pair. The source is the member with the most
-//     up-to-date log, apart from those whose data differs from a majority's.
+//     up-to-date log, apart from those whose data differs from a majority's, or whose applied
+//     index a majority puts in doubt.
 //  3. Wait until every voter has disk space for the source's file, and the source's log can be
 //     replayed. Nothing has changed yet, so etcd can start again.
 //  4. Fence the data directory against etcd. Each fence gets a random ID.
