@@ -81,6 +81,9 @@ func (d *directory) fingerprint(info *Info) *fingerprinter {
 		if f.NextWrite == 0 && e.index > applied && e.trace.writes {
 			f.NextWrite = e.index
 		}
+		if e.trace.compacts == f.Compacted && f.Compacted > 0 {
+			f.CompactionLogged = true
+		}
 		for _, sum := range e.trace.puts {
 			f.logged[sum] = true
 		}
@@ -88,6 +91,7 @@ func (d *directory) fingerprint(info *Info) *fingerprinter {
 			f.Parts[name] = plan.Part{Changed: e.index}
 		}
 	}
+	f.Parts[plan.Compaction] = plan.Part{Sum: uint64(f.Compacted), Changed: f.Parts[plan.Compaction].Changed}
 	f.auth(&d.db.Auth)
 	return f
 }
@@ -190,6 +194,8 @@ type trace struct {
 	puts []uint32
 	// parts names the parts of plan.Data that the entry may change.
 	parts []string
+	// compacts is the revision of a compaction, or 0.
+	compacts int64
 	// writes is true if the entry may change keys or parts.
 	writes bool
 }
@@ -209,6 +215,8 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 			t.writes = true
 		case 6: // txn
 			txns = append(txns, message)
+		case 7: // compaction
+			t.parts, t.compacts = []string{plan.Compaction}, int64(numberField(message, 1))
 		case 8: // lease_grant
 			t.parts = []string{leasePart(numberField(message, 2))}
 		case 9: // lease_revoke

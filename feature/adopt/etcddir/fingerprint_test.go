@@ -96,3 +96,15 @@ func TestNextWriteIsTheFirstPendingEntryThatMayWrite(t *testing.T) {
 	f.put("later")
 	require.EqualValues(t, 3, f.inspect().Fingerprint.NextWrite)
 }
+
+func TestCompactionRevisionIsComparedAndCheckedAgainstTheLog(t *testing.T) {
+	f := newFixture(t)
+	f.storeKey(30, "a", "1")
+	f.request(&pb.InternalRaftRequest{Compaction: &pb.CompactionRequest{Revision: 4}})
+	for _, revision := range []int64{4, 20} {
+		f.store("meta", []byte("scheduledCompactRev"), etcdfile.AppendRevision(nil, etcdfile.Revision{Main: revision}))
+		data := f.inspect().Fingerprint
+		require.Equal(t, plan.Part{Sum: uint64(revision), Changed: 1}, data.Parts[plan.Compaction])
+		require.Equal(t, revision == 4, data.CompactionLogged)
+	}
+}

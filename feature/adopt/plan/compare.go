@@ -12,6 +12,7 @@ const (
 	Leases    = "leases"
 	Users     = "users and roles"
 	Passwords = "passwords"
+	Compaction = "compaction revision"
 )
 
 // Data describes a member's database and log. Members stop at different points of the log, so two
@@ -25,6 +26,8 @@ type Data struct {
 	// Compacted and Revision limit the history of the keys in the database.
 	Compacted int64 `json:"compacted"`
 	Revision  int64 `json:"revision"`
+	// CompactionLogged is true if an entry from First on compacts at the revision Compacted.
+	CompactionLogged bool `json:"compaction_logged"`
 	// Unlogged is the revision of the newest row that no entry from First on can have written.
 	Unlogged int64 `json:"unlogged"`
 	// NextWrite is the first log entry after Applied that may change the database, or 0.
@@ -66,6 +69,12 @@ func (d *Data) contradicts(o *Data) bool {
 	return d.Revision > o.Revision && (d.Applied <= o.Applied || d.First <= o.Applied+1 && d.Unlogged > o.Revision)
 }
 
+// overcompacted reports whether d has discarded more history than o, although no entry that o has
+// yet to apply says so.
+func (d *Data) overcompacted(o *Data) bool {
+	return d.Compacted > o.Compacted && d.First <= o.Applied+1 && o.Applied < d.Applied && !d.CompactionLogged
+}
+
 // skips reports whether d has applied an entry that o has yet to apply and that may write, although
 // d has no more revisions than o. Either the entry wrote no key, or one of the indexes is wrong.
 func (d *Data) skips(o *Data) bool {
@@ -81,6 +90,9 @@ func (d *Data) changedParts(o *Data) []string {
 			kind, _, _ := strings.Cut(name, "/")
 			kinds[kind] = true
 		}
+	}
+	if d.overcompacted(o) || o.overcompacted(d) {
+		kinds[Compaction] = true
 	}
 	return slices.Sorted(maps.Keys(kinds))
 }

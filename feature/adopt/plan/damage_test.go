@@ -262,3 +262,11 @@ func decideCompared(round Round) Decision {
 	}
 	return Decide(round.Reports[1], round)
 }
+
+func TestLogVouchesForACompactionThatOtherMembersLack(t *testing.T) {
+	for logged, source := range map[bool]uint64{true: 3, false: 2} {
+		round := compared(3)
+		round.Reports[3].Data = Data{Applied: 1, Compacted: 20, CompactionLogged: logged, Parts: map[string]Part{Compaction: {20, 1}}}
+		require.Equal(t, source, decideCompared(round).Source.Member)
+	}
+}
