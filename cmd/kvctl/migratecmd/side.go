@@ -153,7 +153,7 @@ func (m *move) advise(err error) error {
 		next = "run " + step("start") + " to make it a standby"
 	case errors.Is(err, fence.ErrForeign):
 		next = foreignAdvice(err)
-	case errors.Is(err, migrateclient.ErrClients):
+	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed):
 		next = clientsAdvice + "; until then, keep " + step("start") + " running"
 	case migrateclient.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"

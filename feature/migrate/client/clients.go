@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,27 +29,54 @@ const (
 var ErrClients = errors.New("its clients would read stale data and keep locks that expire in the other cluster")
 
 // checkClients fails unless a proxy is ready to move the source's clients to the destination with
-// the given incarnation ID, or the source has no clients.
-func (c *Replicator) checkClients(ctx context.Context, turn *Turn, destination uint64) error {
+// the given incarnation ID, or the source has no clients. In the latter case, it returns the
+// revision at which the source was idle, and otherwise 0.
+func (c *Replicator) checkClients(ctx context.Context, turn *Turn, destination uint64) (idleAt int64, err error) {
 	var leases []int64
 	for end := time.Now().Add(noticeTime); time.Now().Before(end); {
-		var err error
 		leases, err = c.cfg.Source.LeaseIDs(ctx)
 		if err != nil || slices.Contains(leases, fence.ProxyLease(destination)) {
-			return err
+			return 0, err
 		}
 		if err := source.Sleep(ctx, noticeTime/6); err != nil {
-			return err
+			return 0, err
 		}
 	}
-	sign := errors.New("it has leases")
-	if len(leases) == 0 {
-		turn.step(Observing)
-		sign = c.checkIdle(ctx, turn)
+	if len(leases) > 0 {
+		return 0, inUse(errLeases)
 	}
-	if sign == nil || ctx.Err() != nil {
-		return context.Cause(ctx)
+	if idleAt, err = c.cfg.Source.Revision(ctx); err != nil {
+		return 0, err
 	}
+	turn.step(Observing)
+	if sign := c.checkIdle(ctx, turn); sign != nil && ctx.Err() == nil {
+		return 0, inUse(sign)
+	}
+	return idleAt, context.Cause(ctx)
+}
+
+// checkStillIdle fails if a client has written or obtained a lease since the source was idle at the
+// revision idleAt. The source must be fenced at the revision last, so that no lease can follow.
+func (c *Replicator) checkStillIdle(ctx context.Context, destination uint64, idleAt, last int64) error {
+	leases, err := c.cfg.Source.LeaseIDs(ctx)
+	switch {
+	case err != nil:
+		return err
+	case slices.ContainsFunc(leases, func(id int64) bool { return id != fence.ProxyLease(destination) }):
+		return inUse(errLeases)
+	case last != idleAt:
+		return inUse(errRequests)
+	}
+	return nil
+}
+
+// These are signs that the source has clients.
+var (
+	errLeases   = errors.New("it has leases")
+	errRequests = errors.New("it gets requests")
+)
+
+func inUse(sign error) error {
 	return fmt.Errorf("cannot cut over: the source may be in use (%v), and no proxy forwards to this standby, so %w", sign, ErrClients)
 }
 
@@ -76,12 +104,15 @@ func (c *Replicator) checkIdle(ctx context.Context, turn *Turn) error {
 		return errors.New("it has watches")
 	}
 	if samples[0].requests != samples[1].requests {
-		return errors.New("it gets requests")
+		return errRequests
 	}
 	return nil
 }
 
-// activity is the sum of all members' open watch streams, and of their KV requests so far.
+// clientServices matches the gRPC services that applications use, unlike monitoring tools.
+var clientServices = regexp.MustCompile(`"(etcdserverpb\.(KV|Lease)|v3lockpb\.Lock|v3electionpb\.Election)"`)
+
+// activity is the sum of all members' open watch streams, and of their requests so far.
 type activity struct{ watches, requests float64 }
 
 func (a *activity) read(ctx context.Context, turn *Turn) error {
@@ -122,7 +153,7 @@ func (a *activity) add(ctx context.Context, client *http.Client, url string) err
 		case err != nil:
 		case name == "etcd_debugging_mvcc_watch_stream_total":
 			a.watches, hasWatches = a.watches+value, true
-		case strings.HasPrefix(name, "grpc_server_started_total{") && strings.Contains(name, `"etcdserverpb.KV"`):
+		case strings.HasPrefix(name, "grpc_server_started_total{") && clientServices.MatchString(name):
 			a.requests, hasRequests = a.requests+value, true
 		}
 	}

@@ -103,7 +103,8 @@ type Turned struct {
 // fenced, so that no client keeps writing there unnoticed. An interrupted Switch resumes when it is
 // called again.
 //
-// Switch returns ErrClients before step 1 if clients could stay behind at the source unnoticed.
+// Switch returns ErrClients before step 1 if clients could stay behind at the source unnoticed, or
+// after step 2 if a client has appeared in the meantime.
 func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	ctx = reqctx.AcceptStale(ctx) // an earlier attempt may have sealed the source
 	incarnation, resumes, err := c.chooseClaim(ctx, turn.Client)
@@ -111,8 +112,9 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 		return nil, err
 	}
 	can, err := fence.Capabilities(ctx, turn.Client)
+	var idleAt int64
 	if err == nil && !can.GetStopsReads() && !turn.ClientsMoved && !resumes {
-		err = c.checkClients(ctx, &turn, incarnation)
+		idleAt, err = c.checkClients(ctx, &turn, incarnation)
 	}
 	if err != nil {
 		return nil, err
@@ -140,6 +142,9 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	began := time.Now()
 	held, err := c.owner.Hold(short, turn.Client)
 	closed := time.Now()
+	if err == nil && idleAt != 0 {
+		err = c.checkStillIdle(short, incarnation, idleAt, held.Revision)
+	}
 	if err == nil {
 		turn.step(Finishing)
 		defer context.AfterFunc(short, func() { stop(nil) })()
