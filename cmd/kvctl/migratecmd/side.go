@@ -154,7 +154,7 @@ func (m *move) advise(err error) error {
 	case errors.Is(err, fence.ErrForeign):
 		next = foreignAdvice(err)
 	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed):
-		next = clientsAdvice + "; until then, keep " + step("start") + " running"
+		next = clientsAdvice + "; the check for clients may have stopped replication, so run " + step("start") + " again if it has exited"
 	case migrateclient.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
 	case errors.Is(err, migrateclient.ErrClosed):

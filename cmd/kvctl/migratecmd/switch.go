@@ -154,7 +154,7 @@ func (m *move) leftBehind(ctx context.Context) []string {
 }
 
 var stepWords = map[migrateclient.Step]string{
-	migrateclient.Observing:   "No proxy is in use. Checking that the source has no clients.",
+	migrateclient.Observing:   "No proxy is in use. Checking that the source has no clients. This stops any running migrate start.",
 	migrateclient.Approaching: "Waiting for the standby to catch up.",
 	migrateclient.Comparing:   "Comparing all keys.",
 	migrateclient.Stopping:    "Stopping writes at the source.",
