@@ -36,6 +36,9 @@ type watcher struct {
 	//
 	// The proxy forwards an event only once w.came exceeds w.has.
 	has, came int
+	// unreported is the header of a progress notification that has advanced next, and that the
+	// client has not received.
+	unreported *etcdserverpb.ResponseHeader
 }
 
 // watching is one watch stream of a client. The goroutine that runs Proxy.watch owns its state;
@@ -88,6 +91,7 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 			delay.Reset()
 			continue
 		case !passing(err):
+			w.reportProgress()
 			return err
 		}
 		if w.told > before {
@@ -334,6 +338,7 @@ func (w *watching) respond(response *etcdserverpb.WatchResponse) error {
 		w.awaiting = w.awaiting[1:]
 		if response.Canceled {
 			if watcher.created {
+				w.reportProgress()
 				return &clientError{errElsewhere}
 			}
 			delete(w.watchers, watcher.id)
@@ -354,7 +359,11 @@ func (w *watching) respond(response *etcdserverpb.WatchResponse) error {
 	}
 	if response.WatchId < 0 {
 		for _, watcher := range w.watchers {
+			before := watcher.next
 			watcher.reach(response.Header.GetRevision())
+			if watcher.next > before && w.progressRequests == 0 {
+				watcher.unreported = response.Header
+			}
 		}
 		if w.progressRequests == 0 {
 			return nil // catchUp requested this notification
@@ -395,6 +404,17 @@ func (w *watching) respond(response *etcdserverpb.WatchResponse) error {
 func (w *watcher) reach(revision int64) {
 	if w.created && w.has == 0 {
 		w.next = max(w.next, revision+1)
+	}
+}
+
+// reportProgress sends the progress notifications that catchUp has obtained. A client resumes its
+// own watches after the stream ends, and would otherwise ask for revisions that may be compacted.
+func (w *watching) reportProgress() {
+	for _, watcher := range w.watchers {
+		// Later events or notifications have told the client more.
+		if header := watcher.unreported; header != nil && header.Revision+1 == watcher.next && watcher.has == 0 {
+			_ = w.tell(&etcdserverpb.WatchResponse{Header: header, WatchId: watcher.id}) // the stream ends anyway
+		}
 	}
 }
 

@@ -216,3 +216,30 @@ func TestProxiedWatchDeliversEachEventOnceWhenStreamsBreak(t *testing.T) {
 		})
 	}
 }
+
+// recorder is a client's stream that keeps the responses.
+type recorder struct {
+	grpc.ServerStream
+	responses []*etcdserverpb.WatchResponse
+}
+
+func (r *recorder) SendMsg(m any) error {
+	r.responses = append(r.responses, m.(*etcdserverpb.WatchResponse))
+	return nil
+}
+
+func TestIdleWatchLearnsItsProgressBeforeItMustLogInAgain(t *testing.T) {
+	client := &recorder{}
+	w := &watching{client: client, watchers: map[int64]*watcher{}}
+	// Only watch 0 is behind. Watch 1 has the last event, and watch 2 starts in the future.
+	for id, next := range []int64{3, 10, 50} {
+		w.watchers[int64(id)] = &watcher{id: int64(id), request: &etcdserverpb.WatchCreateRequest{}, created: true, next: next}
+	}
+	require.NoError(t, w.respond(&etcdserverpb.WatchResponse{WatchId: -1, Header: &etcdserverpb.ResponseHeader{Revision: 9}}))
+	require.Empty(t, client.responses)
+	require.NoError(t, w.resume())
+	require.Equal(t, &clientError{errElsewhere}, w.respond(&etcdserverpb.WatchResponse{WatchId: -1, Created: true, Canceled: true}))
+	require.Len(t, client.responses, 1)
+	require.Zero(t, client.responses[0].WatchId)
+	require.EqualValues(t, 9, client.responses[0].Header.Revision)
+}
