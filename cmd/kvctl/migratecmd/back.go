@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/feature/migrate/replay"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -101,9 +102,20 @@ func abandonRollback(cmd *cobra.Command, global *command.GlobalFlags) error {
 	defer cancel()
 	_, err = kvdpb.NewStandbyAdminClient(kvd.ActiveConnection()).Tell(ctx, &kvdpb.StandbyTellRequest{Rollback: &kvdpb.RollbackReport{}})
 	if err == nil {
-		newMoveReporter(cmd, global).say("The cluster's status no longer reports a rollback. The etcd is unchanged; stop it if you no longer need it.")
+		newMoveReporter(cmd, global).say("The cluster's status no longer reports a rollback. %s", abandonAdvice(fence.Read(ctx, kvd)))
 	}
 	return err
+}
+
+// abandonAdvice says what to do with the etcd, given the result of reading kvd's fence.
+func abandonAdvice(state fence.State, err error) string {
+	switch {
+	case err != nil:
+		return "The etcd is unchanged; keep it running until `migrate status` shows that it has not taken over."
+	case state.Stands():
+		return "This cluster is fenced, so the etcd may have taken over: keep it running, and see `migrate status`."
+	}
+	return "The etcd is unchanged; stop it if you no longer need it."
 }
 
 // backReporter prints the progress of `migrate back`.
