@@ -48,8 +48,10 @@ func newFinishCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true
 			done, err := files.Finish(args[0], walDir)
-			switch say := output.LinePrinter(cmd.OutOrStdout()); {
+			say := output.LinePrinter(cmd.OutOrStdout())
+			switch {
 			case err != nil:
+				return err
 			case done.Changed:
 				say("Deleted etcd's files from %s.", args[0])
 				for _, path := range done.Left {
@@ -58,7 +60,10 @@ func newFinishCommand() *cobra.Command {
 			default:
 				say("%s has no files of etcd. Nothing was changed.", args[0])
 			}
-			return err
+			for _, dir := range done.Aside {
+				say("Kept %s, which has old values from an undone conversion. Delete that directory if you no longer need them.", dir)
+			}
+			return nil
 		},
 	}
 	cmd.Flags().StringVar(&walDir, "wal-dir", "", walDirHelp)

@@ -236,3 +236,17 @@ func TestInterruptedFinishCanOnlyBeCompleted(t *testing.T) {
 	require.NoDirExists(t, filepath.Join(m.path, "adoption"))
 	m.requireFiles(m.wal, "log", "ballast")
 }
+
+func TestFinishNamesTheDataOfUndoneConversions(t *testing.T) {
+	m := newMember(t)
+	require.NoError(t, m.convert().Record(1, []string{"http://a:2380"}))
+	aside := []string{filepath.Join(m.path, "kvd-undone-1"), filepath.Join(m.wal, "kvd-undone-1")}
+	for _, dir := range aside {
+		require.NoError(t, os.Mkdir(dir, 0o700))
+	}
+	for _, walDir := range []string{"", m.wal} {
+		done, err := Finish(m.path, walDir)
+		require.NoError(t, err)
+		require.Equal(t, aside, done.Aside)
+	}
+}

@@ -36,6 +36,8 @@ type Finished struct {
 	Changed bool
 	// Left lists the mount points and other programs' files that were among etcd's files.
 	Left []string
+	// Aside lists the directories with kvd's data from undone conversions, which Finish keeps.
+	Aside []string
 }
 
 // Finish deletes etcd's files from the directory of a member, which may be running. walDir is "",
@@ -60,7 +62,7 @@ func Finish(path, walDir string) (Finished, error) {
 	case stamp == nil:
 		return Finished{}, fmt.Errorf("%q is not the data directory of a kvd member", path)
 	case !Kept(path):
-		return Finished{}, nil
+		return Finished{Aside: listAside(path, walDir)}, nil
 	case len(stamp.PeerURLs) == 0: // a member records them once it has caught up
 		return Finished{}, fmt.Errorf("the member of data directory %q has not joined its cluster yet: start it, and wait until it is ready", path)
 	}
@@ -101,7 +103,7 @@ func (d *Dir) finish(walDir string) (Finished, error) {
 	if err := d.releaseWAL(wal); err != nil {
 		return Finished{}, err
 	}
-	return Finished{Changed: true, Left: s.left}, d.removeWork()
+	return Finished{Changed: true, Left: s.left, Aside: listAside(d.path, wal)}, d.removeWork()
 }
 
 // checkUnused returns an error if a kvd member uses wal, although this directory's member is

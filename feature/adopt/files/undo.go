@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/kvd-io/kvd/datadir"
 	"github.com/kvd-io/kvd/internal/diskutil"
@@ -99,8 +101,24 @@ func (d *Dir) removeStore(wal string) (aside []string, err error) {
 	return aside, errors.Join(d.releaseWAL(wal), store.Unlink(), diskutil.SyncDir(d.path))
 }
 
+// asidePrefix begins every asideName.
+const asidePrefix = "kvd-undone-"
+
+// listAside returns the directories that Undo has left in the given ones, which may be "".
+func listAside(dirs ...string) (aside []string) {
+	for _, dir := range slices.Compact(dirs) {
+		entries, _ := os.ReadDir(dir) // the list is only advice
+		for _, e := range entries {
+			if e.IsDir() && strings.HasPrefix(e.Name(), asidePrefix) {
+				aside = append(aside, filepath.Join(dir, e.Name()))
+			}
+		}
+	}
+	return aside
+}
+
 // asideName is the name of the directories in which Undo keeps kvd's data.
-func (d *Dir) asideName() string { return fmt.Sprintf("kvd-undone-%016x", d.Record.Claim) }
+func (d *Dir) asideName() string { return fmt.Sprintf("%s%016x", asidePrefix, d.Record.Claim) }
 
 // setAside moves kvd's files into aside[0], and those of --wal-dir into aside[1]. The identity file
 // is moved first, so that kvd never starts on the rest.

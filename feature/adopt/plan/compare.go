@@ -9,9 +9,9 @@ import (
 
 // The names of Data.Parts. There are many parts of leases, whose names continue with a slash.
 const (
-	Leases    = "leases"
-	Users     = "users and roles"
-	Passwords = "passwords"
+	Leases     = "leases"
+	Users      = "users and roles"
+	Passwords  = "passwords"
 	Compaction = "compaction revision"
 )
 
