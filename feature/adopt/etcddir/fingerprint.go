@@ -78,6 +78,12 @@ func (d *directory) fingerprint(info *Info) *fingerprinter {
 			f.First = e.index
 		}
 		f.entries = append(f.entries, e.trace.sum)
+		if f.NextWrite == 0 && e.index > applied && e.trace.writes {
+			f.NextWrite = e.index
+		}
+		if e.trace.compacts == f.Compacted && f.Compacted > 0 {
+			f.CompactionLogged = true
+		}
 		for _, sum := range e.trace.puts {
 			f.logged[sum] = true
 		}
@@ -85,6 +91,7 @@ func (d *directory) fingerprint(info *Info) *fingerprinter {
 			f.Parts[name] = plan.Part{Changed: e.index}
 		}
 	}
+	f.Parts[plan.Compaction] = plan.Part{Sum: uint64(f.Compacted), Changed: f.Parts[plan.Compaction].Changed}
 	f.auth(&d.db.Auth)
 	return f
 }
@@ -187,6 +194,10 @@ type trace struct {
 	puts []uint32
 	// parts names the parts of plan.Data that the entry may change.
 	parts []string
+	// compacts is the revision of a compaction, or 0.
+	compacts int64
+	// writes is true if the entry may change keys or parts.
+	writes bool
 }
 
 // traceOf describes an entry and its InternalRaftRequest, if any. It reads single fields by their
@@ -200,8 +211,12 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 		switch field {
 		case 4: // put
 			t.addPut(message)
+		case 5: // delete_range
+			t.writes = true
 		case 6: // txn
 			txns = append(txns, message)
+		case 7: // compaction
+			t.parts, t.compacts = []string{plan.Compaction}, int64(numberField(message, 1))
 		case 8: // lease_grant
 			t.parts = []string{leasePart(numberField(message, 2))}
 		case 9: // lease_revoke
@@ -214,6 +229,8 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 		switch field {
 		case 2: // request_put
 			t.addPut(message)
+		case 3: // request_delete_range
+			t.writes = true
 		case 4: // request_txn
 			txns = append(txns, message)
 		}
@@ -225,6 +242,7 @@ func traceOf(raw *raftpb.Entry, request []byte) (t trace) {
 			}
 		})
 	}
+	t.writes = t.writes || len(t.puts) > 0 || len(t.parts) > 0
 	return t
 }
 

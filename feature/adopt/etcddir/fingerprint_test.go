@@ -85,3 +85,26 @@ func TestDatabaseProvesThatARemovalIsCommitted(t *testing.T) {
 	require.Len(t, f.inspect().Voters, 2)
 	require.Contains(t, f.inspect().Removed, uint64(3))
 }
+
+func TestNextWriteIsTheFirstPendingEntryThatMayWrite(t *testing.T) {
+	f := newFixture(t)
+	f.put("applied")
+	f.database("db", 1)
+	f.request(&pb.InternalRaftRequest{AuthRoleList: &pb.AuthRoleListRequest{}})
+	require.Zero(t, f.inspect().Fingerprint.NextWrite)
+	f.request(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{Key: []byte("applied")}})
+	f.put("later")
+	require.EqualValues(t, 3, f.inspect().Fingerprint.NextWrite)
+}
+
+func TestCompactionRevisionIsComparedAndCheckedAgainstTheLog(t *testing.T) {
+	f := newFixture(t)
+	f.storeKey(30, "a", "1")
+	f.request(&pb.InternalRaftRequest{Compaction: &pb.CompactionRequest{Revision: 4}})
+	for _, revision := range []int64{4, 20} {
+		f.store("meta", []byte("scheduledCompactRev"), etcdfile.AppendRevision(nil, etcdfile.Revision{Main: revision}))
+		data := f.inspect().Fingerprint
+		require.Equal(t, plan.Part{Sum: uint64(revision), Changed: 1}, data.Parts[plan.Compaction])
+		require.Equal(t, revision == 4, data.CompactionLogged)
+	}
+}
