@@ -313,12 +313,16 @@ func (g *gate) endWatches(cause error) {
 // checkRead fails if a request is a linearizable read and the cluster has been replaced. The fence
 // rejects all other transactions.
 func (g *gate) checkRead(ctx context.Context, req any) error {
-	r, isRange := req.(*pb.RangeRequest)
-	txn, isTxn := req.(*pb.TxnRequest)
-	if isRange && !r.Serializable || isTxn && check.ReadOnly(txn) {
+	if isLinearizableRead(req) {
 		return g.replacement.CheckRead(ctx)
 	}
 	return nil
+}
+
+func isLinearizableRead(req any) bool {
+	r, isRange := req.(*pb.RangeRequest)
+	txn, isTxn := req.(*pb.TxnRequest)
+	return isRange && !r.Serializable || isTxn && check.ReadOnly(txn)
 }
 
 // checkLeader checks whether the cluster has a leader, unless the last check is more recent than

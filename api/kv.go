@@ -162,6 +162,10 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 		}
 		*res = router.Response{}
 	}
+	reads := isLinearizableRead(m)
+	if reads {
+		s.gate.replacement.ExpectRead()
+	}
 	err := r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
 		discard()
 		write := s.beginWrite(m)
@@ -175,8 +179,8 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 	})
 	// Check afterward, so that a read without quorum fails with the router's error. In a replaced
 	// cluster, "future revision" is a stale response too.
-	if err == nil || errors.Is(err, rpctypes.ErrGRPCFutureRev) {
-		err = cmp.Or(s.gate.checkRead(ctx, m), err)
+	if reads && (err == nil || errors.Is(err, rpctypes.ErrGRPCFutureRev)) {
+		err = cmp.Or(s.gate.replacement.CheckRead(ctx), err)
 	}
 	if err != nil {
 		discard()

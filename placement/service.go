@@ -47,7 +47,7 @@ func (s *service) CaughtUp(ctx context.Context, _ *kvdpb.CaughtUpRequest) (*kvdp
 	if err := s.n.Barrier(ctx); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	return &kvdpb.CaughtUpResponse{}, nil
+	return &kvdpb.CaughtUpResponse{Alarms: s.n.ActiveAlarms(), HasAlarms: true}, nil
 }
 
 // Level implements kvdpb.PlacementServer.

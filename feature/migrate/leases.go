@@ -62,7 +62,7 @@ func (l *Leases) List(ctx context.Context) (all []lease.Info, revision int64, er
 // rejects other writes when they request a revision. Lease grants and revocations request none, so
 // they need this check.
 func (l *Leases) checkFence(ctx context.Context) error {
-	if err := l.refreshAlarms(ctx); err != nil || !l.active(alarmid.Fence) {
+	if alarms, err := l.alarms(ctx); !hasAlarm(alarms, alarmid.Fence) {
 		return err
 	}
 	return rpctypes.ErrGRPCCorrupt
@@ -76,11 +76,13 @@ func (l *Leases) KeepAlive(ctx context.Context, id int64) (lease.Info, error) {
 	}
 	// Check the alarms after the renewal, not before, because the renewal may have been delayed
 	// until after the cutover.
-	if err := l.refreshAlarms(ctx); err != nil {
+	switch alarms, err := l.alarms(ctx); {
+	case err != nil:
 		return lease.Info{}, err
-	}
-	if !l.active(alarmid.Cutover) {
+	case !hasAlarm(alarms, alarmid.Cutover):
 		return info, nil
+	case !l.active(alarmid.Cutover): // this member lags, and would not notice an aborted cutover
+		return lease.Info{}, rpctypes.ErrGRPCTimeout
 	}
 	timeout := time.NewTimer(renewalTimeout)
 	defer timeout.Stop()

@@ -16,22 +16,46 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// laggingAlarms applies the committed alarms only at a barrier.
+// laggingAlarms applies the committed alarms only at a barrier, and never if hung is set.
 type laggingAlarms struct {
 	Alarms
 	applied, committed []*kvdpb.Alarm
 	barriers           int
 	err                error
+	delay              time.Duration
+	hung               bool
 }
 
 func (a *laggingAlarms) ActiveAlarms() []*kvdpb.Alarm { return a.applied }
 
-func (a *laggingAlarms) Barrier(context.Context) error {
+func (a *laggingAlarms) CurrentAlarms(context.Context) ([]*kvdpb.Alarm, error) {
 	a.barriers++
-	if a.err == nil {
+	time.Sleep(a.delay)
+	if a.err == nil && !a.hung {
 		a.applied = a.committed
 	}
-	return a.err
+	return a.committed, a.err
+}
+
+func TestSteadyReadsDoNotWaitForTheAlarms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &Replacement{Placement: &laggingAlarms{delay: time.Millisecond}}
+		for i := range 20 {
+			began := time.Now()
+			r.ExpectRead()
+			require.NoError(t, r.CheckRead(t.Context()))
+			require.Equal(t, i == 0, time.Since(began) > 0, "read %d", i)
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestMemberThatAppliesNothingRejectsReadsOnlyAfterTheCutover(t *testing.T) {
+	alarms := &laggingAlarms{hung: true, committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}
+	r := &Replacement{Placement: alarms}
+	require.NoError(t, r.CheckRead(t.Context()))
+	alarms.committed = append(alarms.committed, &kvdpb.Alarm{Member: alarmid.Cutover})
+	require.ErrorIs(t, r.CheckRead(t.Context()), errReplaced)
 }
 
 func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T) {
@@ -39,15 +63,15 @@ func TestLaggingMemberLearnsOfMigrationCutoverBeforeRenewingLeases(t *testing.T)
 		alarms := &laggingAlarms{}
 		l := &Replacement{Placement: alarms}
 		for range 3 {
-			require.NoError(t, l.refreshAlarms(t.Context()))
+			require.NoError(t, l.CheckRead(t.Context()))
 		}
 		require.Equal(t, 1, alarms.barriers, "most keep-alives need no barrier")
 
 		alarms.committed, alarms.err = []*kvdpb.Alarm{{Member: alarmid.Fence}}, errors.New("cut off")
 		time.Sleep(alarmsMaxAge)
-		require.Equal(t, codes.Unavailable, status.Code(l.refreshAlarms(t.Context())))
+		require.Equal(t, codes.Unavailable, status.Code(l.CheckRead(t.Context())))
 		alarms.err = nil
-		require.NoError(t, l.refreshAlarms(t.Context()))
+		require.NoError(t, l.CheckRead(t.Context()))
 
 		alarms.committed = []*kvdpb.Alarm{{Member: alarmid.Fence}, {Member: alarmid.Cutover}}
 		require.ErrorIs(t, l.CheckRead(t.Context()), errReplaced)

@@ -23,13 +23,13 @@ import (
 // the cutover.
 const alarmsMaxAge = 6 * time.Second
 
-// barrierTimeout limits how long a request waits for this member to catch up.
-const barrierTimeout = 10 * time.Second
+// checkTimeout limits one check of the alarms.
+const checkTimeout = 10 * time.Second
 
 // Alarms is the part of the placement node that Replacement needs.
 type Alarms interface {
 	ActiveAlarms() []*kvdpb.Alarm
-	Barrier(ctx context.Context) error
+	CurrentAlarms(ctx context.Context) ([]*kvdpb.Alarm, error)
 	Changed() <-chan struct{}
 }
 
@@ -41,9 +41,11 @@ var errReplaced = status.Error(codes.FailedPrecondition,
 // or a rollback.
 type Replacement struct {
 	Placement Alarms
-	// confirmed is the monotonic time at which this member began its last successful catch-up with
-	// the cluster state, or 0.
+	// confirmed is the monotonic time at which this member began its last check that found no
+	// migration alarm, or 0.
 	confirmed atomic.Int64
+	// checking is closed when the check that ExpectRead has started ends. It is nil without one.
+	checking atomic.Pointer[chan struct{}]
 }
 
 // Replaced implements api.Replacement.
@@ -54,34 +56,74 @@ func (r *Replacement) Replaced() error {
 	return nil
 }
 
+// ExpectRead implements api.Replacement. It renews the confirmation well before that expires, so
+// steady reads never wait for it.
+func (r *Replacement) ExpectRead() {
+	if r.confirmedWithin(alarmsMaxAge/2) || r.checking.Load() != nil || r.active(alarmid.Fence) {
+		return
+	}
+	done := make(chan struct{})
+	if !r.checking.CompareAndSwap(nil, &done) {
+		return
+	}
+	go func() {
+		_, _ = r.check(context.Background()) // after a failure, each read checks for itself
+		r.checking.Store(nil)
+		close(done)
+	}()
+}
+
 // CheckRead implements api.Replacement.
 func (r *Replacement) CheckRead(ctx context.Context) error {
 	if reqctx.AcceptsStale(ctx) {
 		return nil
 	}
-	if err := r.refreshAlarms(ctx); err != nil {
-		return err
+	alarms, err := r.alarms(ctx)
+	if hasAlarm(alarms, alarmid.Cutover) {
+		return errReplaced
 	}
-	return r.Replaced()
+	return err
 }
 
-// refreshAlarms catches up with the cluster state if this member could have missed a migration's
-// cutover alarm. That is possible while the cluster is fenced, or if the last catch-up is so old
-// that the member may have been paused or partitioned since.
-func (r *Replacement) refreshAlarms(ctx context.Context) error {
-	if last := r.confirmed.Load(); last != 0 && timeutil.MonoSince(last) < alarmsMaxAge && !r.active(alarmid.Fence) {
-		return nil
+// alarms returns the active alarms. It checks them first if this member could have missed a
+// migration's cutover alarm. That is possible while the cluster is fenced, or if the last check is
+// so old that the member may have been paused or partitioned since.
+func (r *Replacement) alarms(ctx context.Context) ([]*kvdpb.Alarm, error) {
+	if done := r.checking.Load(); done != nil && !r.confirmedWithin(alarmsMaxAge) {
+		select {
+		case <-*done:
+		case <-ctx.Done():
+			return nil, status.FromContextError(ctx.Err()).Err()
+		}
 	}
+	if r.confirmedWithin(alarmsMaxAge) && !r.active(alarmid.Fence) {
+		return r.Placement.ActiveAlarms(), nil
+	}
+	return r.check(ctx)
+}
+
+func (r *Replacement) check(ctx context.Context) ([]*kvdpb.Alarm, error) {
 	began := timeutil.MonoNow()
-	wait, cancel := context.WithTimeout(ctx, barrierTimeout)
+	wait, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if err := r.Placement.Barrier(wait); err != nil {
-		return cmp.Or(status.FromContextError(ctx.Err()).Err(), rpctypes.ErrGRPCTimeout)
+	alarms, err := r.Placement.CurrentAlarms(wait)
+	if err != nil {
+		return nil, cmp.Or(status.FromContextError(ctx.Err()).Err(), rpctypes.ErrGRPCTimeout)
 	}
-	r.confirmed.Store(began)
-	return nil
+	// This member may never apply the alarms that another member has reported.
+	if !hasAlarm(alarms, alarmid.Fence) && !hasAlarm(alarms, alarmid.Cutover) {
+		r.confirmed.Store(began)
+	}
+	return alarms, nil
 }
 
-func (r *Replacement) active(alarm uint64) bool {
-	return slices.ContainsFunc(r.Placement.ActiveAlarms(), func(a *kvdpb.Alarm) bool { return a.Member == alarm })
+func (r *Replacement) confirmedWithin(age time.Duration) bool {
+	last := r.confirmed.Load()
+	return last != 0 && timeutil.MonoSince(last) < age
+}
+
+func (r *Replacement) active(id uint64) bool { return hasAlarm(r.Placement.ActiveAlarms(), id) }
+
+func hasAlarm(alarms []*kvdpb.Alarm, id uint64) bool {
+	return slices.ContainsFunc(alarms, func(a *kvdpb.Alarm) bool { return a.Member == id })
 }

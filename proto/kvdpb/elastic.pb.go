@@ -1464,7 +1464,11 @@ func (*CaughtUpRequest) Descriptor() ([]byte, []int) {
 }
 
 type CaughtUpResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// alarms lists the alarms that were active once the member had caught up. A release before level
+	// 11 sets neither field.
+	Alarms        []*Alarm `protobuf:"bytes,1,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	HasAlarms     bool     `protobuf:"varint,2,opt,name=has_alarms,json=hasAlarms,proto3" json:"has_alarms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1499,11 +1503,25 @@ func (*CaughtUpResponse) Descriptor() ([]byte, []int) {
 	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{22}
 }
 
+func (x *CaughtUpResponse) GetAlarms() []*Alarm {
+	if x != nil {
+		return x.Alarms
+	}
+	return nil
+}
+
+func (x *CaughtUpResponse) GetHasAlarms() bool {
+	if x != nil {
+		return x.HasAlarms
+	}
+	return false
+}
+
 var File_kvdpb_elastic_proto protoreflect.FileDescriptor
 
 const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\n" +
-	"\x13kvdpb/elastic.proto\x12\x05kvdpb\x1a\x0fkvdpb/kvd.proto\"U\n" +
+	"\x13kvdpb/elastic.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x0fkvdpb/kvd.proto\"U\n" +
 	"\tAddMember\x12%\n" +
 	"\x06member\x18\x01 \x01(\v2\r.kvdpb.MemberR\x06member\x12!\n" +
 	"\fmax_learners\x18\x02 \x01(\x04R\vmaxLearners\"\x1f\n" +
@@ -1632,8 +1650,11 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x05level\x18\x04 \x01(\rR\x05level\x12+\n" +
 	"\tdeparting\x18\x14 \x03(\v2\r.kvdpb.MemberR\tdeparting\x12\x18\n" +
 	"\aversion\x18\x15 \x01(\x04R\aversion\"\x11\n" +
-	"\x0fCaughtUpRequest\"\x12\n" +
-	"\x10CaughtUpResponse2\x84\x01\n" +
+	"\x0fCaughtUpRequest\"W\n" +
+	"\x10CaughtUpResponse\x12$\n" +
+	"\x06alarms\x18\x01 \x03(\v2\f.kvdpb.AlarmR\x06alarms\x12\x1d\n" +
+	"\n" +
+	"has_alarms\x18\x02 \x01(\bR\thasAlarms2\x84\x01\n" +
 	"\n" +
 	"Membership\x12?\n" +
 	"\bDescribe\x12\x18.kvdpb.MembershipRequest\x1a\x19.kvdpb.MembershipResponse\x125\n" +
@@ -1677,21 +1698,23 @@ var file_kvdpb_elastic_proto_goTypes = []any{
 	(*CaughtUpRequest)(nil),    // 21: kvdpb.CaughtUpRequest
 	(*CaughtUpResponse)(nil),   // 22: kvdpb.CaughtUpResponse
 	(*Member)(nil),             // 23: kvdpb.Member
+	(*Alarm)(nil),              // 24: kvdpb.Alarm
 }
 var file_kvdpb_elastic_proto_depIdxs = []int32{
 	23, // 0: kvdpb.AddMember.member:type_name -> kvdpb.Member
 	16, // 1: kvdpb.SetClusterSettings.settings:type_name -> kvdpb.ClusterSettings
 	23, // 2: kvdpb.MembershipResponse.members:type_name -> kvdpb.Member
 	23, // 3: kvdpb.MembershipResponse.departing:type_name -> kvdpb.Member
-	19, // 4: kvdpb.Membership.Describe:input_type -> kvdpb.MembershipRequest
-	18, // 5: kvdpb.Membership.Join:input_type -> kvdpb.JoinRequest
-	20, // 6: kvdpb.Membership.Describe:output_type -> kvdpb.MembershipResponse
-	20, // 7: kvdpb.Membership.Join:output_type -> kvdpb.MembershipResponse
-	6,  // [6:8] is the sub-list for method output_type
-	4,  // [4:6] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	24, // 4: kvdpb.CaughtUpResponse.alarms:type_name -> kvdpb.Alarm
+	19, // 5: kvdpb.Membership.Describe:input_type -> kvdpb.MembershipRequest
+	18, // 6: kvdpb.Membership.Join:input_type -> kvdpb.JoinRequest
+	20, // 7: kvdpb.Membership.Describe:output_type -> kvdpb.MembershipResponse
+	20, // 8: kvdpb.Membership.Join:output_type -> kvdpb.MembershipResponse
+	7,  // [7:9] is the sub-list for method output_type
+	5,  // [5:7] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_elastic_proto_init() }
@@ -1699,6 +1722,7 @@ func file_kvdpb_elastic_proto_init() {
 	if File_kvdpb_elastic_proto != nil {
 		return
 	}
+	file_kvdpb_alarm_proto_init()
 	file_kvdpb_kvd_proto_init()
 	file_kvdpb_elastic_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}

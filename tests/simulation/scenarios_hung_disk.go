@@ -46,7 +46,8 @@ func repairHungDisk(s *spread) {
 
 	s.Note("FAULT the disk of %s hangs", victim.Name)
 	victim.HangDisk()
-	write(5 * time.Second)
+	write(8 * time.Second)
+	s.must("a linearizable read at the member whose disk hangs", func(ctx context.Context) error { return errorOf(victim.cli.Get(ctx, firstShardKey)) })
 	if hosts := s.createTenantAt(via, "second"); slices.Contains(hosts, victim.Name) {
 		s.Fail("a new tenant has a member on a hung disk")
 	}
