@@ -153,9 +153,10 @@ func (s *spread) hostsOf(via *member) (hosts []*member) {
 // survivor added. Both are nil in other seeds.
 type missed struct{ stale, added *member }
 
-// missAddition adds a member while another one is isolated, in a third of the seeds.
+// missAddition adds a member while another one is isolated, in a third of the seeds. A disaster
+// with damage needs a fixed number of survivors, and leaves this out.
 func (d *disaster) missAddition() {
-	if d.rng.IntN(3) > 0 {
+	if d.damages || d.rng.IntN(3) > 0 {
 		return
 	}
 	via := d.members[0]

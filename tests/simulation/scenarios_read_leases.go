@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -26,10 +27,13 @@ func readAtReplacedOwner(s *spread) {
 		}
 	}
 	owner, followers, sequencerID := holders[0], holders[1:], s.memberID(rest[0])
-	sequencer := s.awaitSoleOwner()
 	s.eventually("the owner and the sequencer are apart", func(ctx context.Context) error {
 		if _, err := owner.admin().Transfer(ctx, &kvdpb.ShardTransferRequest{Id: shard.Id, MemberId: replicaOn(shard, owner).MemberId}); err != nil {
 			return err
+		}
+		sequencer := s.sequencer()
+		if sequencer == nil {
+			return errors.New("no member runs the sequencer")
 		}
 		_, err := sequencer.cli.MoveLeader(ctx, sequencerID)
 		return err

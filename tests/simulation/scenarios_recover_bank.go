@@ -48,7 +48,7 @@ func (w *witness) accounts() (keys []string) {
 // openBank acquires the lock and creates the accounts. In half of the stores, it then transfers
 // money between them, which overwrites the keys of partial transactions.
 func (w *witness) openBank(d *disaster) {
-	rng, m, accounts := d.newRand(), d.anyHost(), w.accounts()
+	rng, m, accounts := d.newRand(), pick(d.rng, d.others(d.missed.stale)), w.accounts()
 	w.lock = &witnessed{keys: []string{pick(rng, w.prefixes()) + "/lock"}, leased: true}
 	w.writes = append(w.writes, w.lock)
 	d.eventually("opening the bank", func(ctx context.Context) error {
@@ -191,11 +191,18 @@ func (d *disaster) watchRecovery(damaged *member) (stop func()) {
 	if damaged != nil {
 		old := damaged.glob(storePattern)
 		wg.Go(func() {
-			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-				// Each old store gives way to the store of one new shard.
-				if now := damaged.glob(storePattern); len(now) < len(old) {
-					d.Fail("%s has deleted an old store before it had a copy of the new shard: %s were %s", damaged.Name, now, old)
+			// One tool does all the polling, because the number of processes is limited.
+			err := damaged.Exec(func(root string) error {
+				for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+					// Each old store gives way to the store of one new shard.
+					if now, _ := filepath.Glob(root + storePattern); len(now) < len(old) {
+						return fmt.Errorf("%s were %s", now, old)
+					}
 				}
+				return nil
+			})
+			if err != nil {
+				d.Fail("%s has deleted an old store before it had a copy of the new shard: %v", damaged.Name, err)
 			}
 		})
 	}
