@@ -317,9 +317,14 @@ func recoverBesideIdleShard(s *spread) {
 	const historySeconds = 20
 	v, survivor := newVolumes(s), s.members[2]
 	s.changeSetting("history-seconds", fmt.Sprint(historySeconds))
+	// The shard that will lack the transaction must be an idle one.
+	busy := "a"
+	if s.owner(s.keys[0]) == s.members[1] {
+		busy = "z"
+	}
 	whole := v.write()
 	for i := range 300 {
-		s.eventually("a put", func(ctx context.Context) error { return errorOf(s.members[0].cli.Put(ctx, fmt.Sprint("a", i), "v")) })
+		s.eventually("a put", func(ctx context.Context) error { return errorOf(s.members[0].cli.Put(ctx, fmt.Sprint(busy, i), "v")) })
 		time.Sleep(50 * time.Millisecond)
 	}
 	s.Network.Set(s.members[1].Machine, survivor.Machine, cut)
@@ -342,7 +347,7 @@ func recoverBesideIdleShard(s *spread) {
 	v.expectValue(whole, []*member{survivor})
 	time.Sleep(historySeconds * time.Second / 2)
 	s.until(5*time.Second, "an undo from the history before the recovery", func(ctx context.Context) error {
-		got, err := survivor.cli.Get(ctx, "a", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		got, err := survivor.cli.Get(ctx, busy, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err == nil && got.Count != 300 {
 			s.Fail("%d of 300 sound writes are left", got.Count)
 		}
