@@ -51,6 +51,9 @@ func recoverWithDamage(s *spread) { (&disaster{spread: s, damages: true}).run() 
 
 func (d *disaster) run() {
 	d.build()
+	if d.damages {
+		d.putLargeValues()
+	}
 	d.changeUsers()
 	d.missAddition()
 	for _, w := range d.stores {

@@ -1,10 +1,13 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -188,27 +191,48 @@ func (d *disaster) watchRecovery(damaged *member) (stop func()) {
 			}
 		})
 	}
+	bandwidth := d.Network.Bandwidth
 	if damaged != nil {
+		d.Network.Bandwidth = slowBandwidth // so that a copy outlasts many polls
 		old := damaged.glob(storePattern)
-		wg.Go(func() {
-			// One tool does all the polling, because the number of processes is limited.
-			err := damaged.Exec(func(root string) error {
-				for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-					// Each old store gives way to the store of one new shard.
-					if now, _ := filepath.Glob(root + storePattern); len(now) < len(old) {
-						return fmt.Errorf("%s were %s", now, old)
-					}
-				}
-				return nil
-			})
-			if err != nil {
-				d.Fail("%s has deleted an old store before it had a copy of the new shard: %v", damaged.Name, err)
-			}
-		})
+		wg.Go(func() { d.watchOldStores(ctx, damaged, old) })
 	}
 	return func() {
 		cancel()
 		wg.Wait()
+		d.Network.Bandwidth = bandwidth
+	}
+}
+
+// watchOldStores checks that a new shard has all its replicas when m deletes its first old store.
+func (d *disaster) watchOldStores(ctx context.Context, m *member, old []string) {
+	// One tool does all the polling, because the number of processes is limited.
+	deleted := m.Exec(func(root string) (err error) {
+		for ; ctx.Err() == nil && err == nil; time.Sleep(20 * time.Millisecond) {
+			for _, path := range old {
+				err = cmp.Or(err, errorOf(os.Stat(root+path)))
+			}
+		}
+		return err
+	})
+	if deleted == nil {
+		return
+	}
+	copied := func(shard *kvdpb.ShardInfo) bool {
+		return len(shard.Replicas) == len(d.survivors) && !slices.ContainsFunc(shard.Replicas, (*kvdpb.ShardReplica).GetJoining)
+	}
+	if shards, err := m.shards(callTimeout); err == nil && !slices.ContainsFunc(shards, copied) {
+		d.Fail("%s has deleted an old store before it had a copy of the new shard: %v", m.Name, shards)
+	}
+}
+
+// putLargeValues gives each shard of the host cluster a blob file, which a member does not read at
+// its start.
+func (d *disaster) putLargeValues() {
+	large := make([]byte, 64<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
+	for _, key := range d.stores[0].accounts() {
+		d.do(d.members[0], clientv3.OpPut(key+"-"+largeKey, string(large)))
 	}
 }
 
@@ -227,7 +251,10 @@ func (d *disaster) damageSource() *member {
 	source := pick(d.rng, plan.Clusters[0].Ranges).Source
 	m := d.member(plan.Survivors[slices.IndexFunc(plan.Survivors, func(m *kvdpb.Member) bool { return m.Id == source })].Name)
 	m.Stop()
-	files := slices.Concat(m.glob(filepath.Join(storePattern, "*/*.sst")), m.glob(filepath.Join(storePattern, "*/*.blob")))
+	files := m.glob(filepath.Join(storePattern, "*/*.blob"))
+	if d.rng.IntN(3) == 0 { // the member itself notices corrupt tables
+		files = append(files, m.glob(filepath.Join(storePattern, "*/*.sst"))...)
+	}
 	d.Note("FAULT damage to %s of %s", files, m.Name)
 	if err := m.eachFile(files, flipBytes(0.02)); err != nil {
 		d.Fail("damaging %s: %v", files, err)
@@ -345,6 +372,7 @@ func recoverBesideIdleShard(s *spread) {
 		whole = "" // the survivor has all of the transaction or none of it
 	}
 	v.expectValue(whole, []*member{survivor})
+	newest := slices.MaxFunc(c.Ranges, func(a, b *kvdpb.RecoveredRange) int { return cmp.Compare(a.Revision, b.Revision) })
 	time.Sleep(historySeconds * time.Second / 2)
 	s.until(5*time.Second, "an undo from the history before the recovery", func(ctx context.Context) error {
 		got, err := survivor.cli.Get(ctx, busy, clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -352,7 +380,7 @@ func recoverBesideIdleShard(s *spread) {
 			s.Fail("%d of 300 sound writes are left", got.Count)
 		}
 		if err == nil {
-			_, err = kvdpb.NewUndoClient(survivor.cli.ActiveConnection()).Plan(ctx, &kvdpb.UndoRequest{To: c.Ranges[0].Revision - 250})
+			_, err = kvdpb.NewUndoClient(survivor.cli.ActiveConnection()).Plan(ctx, &kvdpb.UndoRequest{To: newest.Revision - 250})
 		}
 		return err
 	})
