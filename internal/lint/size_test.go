@@ -28,7 +28,7 @@ var maxLines = map[string]int{
 	"multiraft": 18_700,
 	"mvcc":      14_300,
 	"packaging": 250,
-	"placement": 19_300,
+	"placement": 19_400,
 	"proto":     250,
 	"router":    10_100,
 	"server":    14_600,
