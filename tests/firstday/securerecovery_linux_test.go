@@ -128,5 +128,5 @@ func (p *prepared) replaceCAs(t *testing.T) {
 	p.sh.run(t, `sed -i "s/^initial-cluster-token:.*/$(grep ^initial-cluster-token: prod/members/m3/kvd.yaml)/" new/members/m3/kvd.yaml`)
 	p.sh.run(t, "rm -r prod/members/m3/data; cp new/members/m3/* prod/members/m3/")
 	p.serve(t, "", "m3")
-	p.check(t, "new", "/app/early")
+	p.check(t, "new", "/app/early", "/app/late")
 }
