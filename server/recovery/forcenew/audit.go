@@ -178,7 +178,9 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 	add := func(req *kvdpb.TraceRequest, p *piece) {
 		req.Revision, req.Replicas[p.group.best.Shard] = oldest, p.group.best.Replica
 	}
-	err := c.ask(ctx, trace, c.where(func(*piece) bool { return true }), add, func(_ []*piece, resp *kvdpb.TraceResponse) error {
+	endOf := map[*piece]*kvdpb.ShardTrace{}
+	isBest := func(p *piece) bool { return p.group == c.groups[p.group.best.Shard] }
+	take := func(asked []*piece, resp *kvdpb.TraceResponse) error {
 		for _, t := range resp.Txns {
 			txns.add(t)
 		}
@@ -186,10 +188,23 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 			if end.Horizon == nil {
 				return errOlderRelease
 			}
-			ends[end.Shard] = end
+			for _, p := range asked {
+				if p.group.best.Shard != end.Shard {
+					continue
+				}
+				endOf[p] = end
+				if isBest(p) {
+					ends[end.Shard] = end
+				}
+			}
 		}
 		return nil
-	})
+	}
+	err := c.ask(ctx, trace, c.where(isBest), add, take)
+	// A request can name only one replica of each shard.
+	for _, p := range c.where(func(p *piece) bool { return !isBest(p) }) {
+		err = cmp.Or(err, c.ask(ctx, trace, []*piece{p}, add, take))
+	}
 	if err != nil {
 		return crossshard.Findings{}, err
 	}
@@ -200,7 +215,7 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 		if p.offer == nil {
 			continue // nothing brings back the parts in an empty range
 		}
-		end := ends[p.group.best.Shard]
+		end := endOf[p]
 		r.Revision, r.Horizon, r.Partners = p.revision, c.horizonOf(end, ends), end.GetPartners()
 		for _, id := range end.GetPrepared() {
 			r.Prepared[string(id)] = !p.frozen()

@@ -79,6 +79,14 @@ func TestPlanCoversEachKeyWithItsNewestData(t *testing.T) {
 			[]*kvdpb.Descriptor{left, right}, [][]held{{{span: whole}, {span: right}}, {{span: right}}},
 			[]string{"STALE shard 4 from 1", "INTACT shard 3 from 0"},
 		},
+		"only a replica that has missed the split has the child's keys": {
+			[]*kvdpb.Descriptor{left, right}, [][]held{{{span: whole}}, {{span: left}}},
+			[]string{"INTACT shard 2 from 0", "STALE shard 4 from 1"},
+		},
+		"only a replica that has not finished the split has the child's keys": {
+			[]*kvdpb.Descriptor{left, right}, [][]held{{{left, right}}, {{span: left}}},
+			[]string{"INTACT shard 2 from 0", "STALE shard 4 from 1"},
+		},
 		"only the parent has the child's keys": {
 			[]*kvdpb.Descriptor{whole}, [][]held{{{left, right}}},
 			[]string{"STALE shard 4 from 1", "STALE shard 5 from 1"},
@@ -98,7 +106,7 @@ func TestPlanCoversEachKeyWithItsNewestData(t *testing.T) {
 				id := uint64(i + 1)
 				s := &kvdpb.ClusterSurvey{Member: id, State: state, Placement: logged(id, 10*id, 4)}
 				for _, h := range replicas {
-					r := logged(id, 5, 1)
+					r := logged(id, 5+id, 1)
 					r.Shard, r.Range, r.Child, r.Revision, r.HighestRevision = h.span.Shard, h.span, h.child, 150, 150
 					s.Shards = append(s.Shards, r)
 				}
@@ -121,7 +129,8 @@ func TestPlanCoversEachKeyWithItsNewestData(t *testing.T) {
 			require.Equal(t, []uint64{uint64(10*len(surveys) + 1), 5}, []uint64{o.Index, o.Term})
 			require.Equal(t, p.Needed(), o.State.CompactRevision > 150)
 			require.Equal(t, p.Needed(), o.State.WindowEnd > backup.FixedBump)
-			require.Equal(t, p.Needed(), len(p.Order(uint64(len(surveys)), 1)[0].Keep)+len(o.Keep) > 0, "replaced stores are kept")
+			replaced := p.Needed() && c.want[0] != "INTACT shard 2 from 0"
+			require.Equal(t, replaced, len(p.Order(uint64(len(surveys)), 1)[0].Keep)+len(o.Keep) > 0, "replaced stores are kept")
 
 			require.False(t, p.Summary.Clusters[0].AbandonsStandby)
 			state.Standby = &kvdpb.Standby{}

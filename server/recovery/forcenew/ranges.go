@@ -46,7 +46,7 @@ func (p *piece) whole() bool { return !p.frozen() && p.span().Equal(shardstate.S
 // offers lists the surviving data, newest first. Each split and merge gives its keys a higher
 // generation, so the first offer that contains a key has that key's newest data.
 func (c *clusterPlan) offers() (all []*offer) {
-	var frozen []*offer
+	var frozen, older []*offer
 	for _, id := range slices.Sorted(maps.Keys(c.groups)) {
 		g := c.groups[id]
 		if g.best == nil {
@@ -60,9 +60,30 @@ func (c *clusterPlan) offers() (all []*offer) {
 			unborn := c.summary.StateIntact && c.described[r.Child.Shard].GetPhase() == kvdpb.Descriptor_SEEDING
 			frozen = append(frozen, &offer{g, r.Child, r.ChildRevision, g.quorum && unborn})
 		}
+		older = append(older, g.olderOffers()...)
 	}
 	all = append(all, frozen...) // a child's own replicas are newer than its keys in the parent
+	all = append(all, older...)
 	slices.SortStableFunc(all, func(a, b *offer) int { return cmp.Compare(b.held.Generation, a.held.Generation) })
+	return all
+}
+
+// olderOffers lists the data of the intact replicas that lag behind a split, newest first. They
+// still have keys that the best replica has given away. Each one forms a group without quorum.
+func (g *group) olderOffers() (all []*offer) {
+	generation := g.best.Range.Generation
+	rest := slices.DeleteFunc(slices.Clone(g.replicas), func(r *replica) bool { return r == g.best || !r.hasData || r.Problem != "" })
+	for len(rest) > 0 {
+		r := newGroup(rest).best
+		rest = slices.DeleteFunc(rest, func(other *replica) bool { return other == r })
+		alone := &group{replicas: []*replica{r}, best: r}
+		if r.Range.Generation < generation {
+			all = append(all, &offer{alone, r.Range, r.Revision, false})
+		}
+		if r.Child != nil && r.Child.Generation <= generation { // a later split was never committed
+			all = append(all, &offer{alone, r.Child, r.ChildRevision, false})
+		}
+	}
 	return all
 }
 
