@@ -136,6 +136,9 @@ func (c *clusterPlan) audit(ctx context.Context, trace Tracer, choice kvdpb.Part
 		return cmp.Or(ctx.Err(), err)
 	case err != nil:
 		s.Inexact, c.unreadable = "their keys cannot be read: "+err.Error(), true
+	case c.reshaped:
+		s.Inexact = fmt.Sprintf("a replica has missed a split or merge, so the commits from revision %d to %d cannot be checked",
+			found.Checked+1, found.Unchecked)
 	case found.Unchecked != 0:
 		s.Inexact = fmt.Sprintf("the Raft logs no longer have the commits from revision %d to %d", found.Checked+1, found.Unchecked)
 	case s.Reverted.Compacted:
@@ -229,7 +232,9 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 		slices.SortStableFunc(p.decisions, func(a, b *kvdpb.TxnDecision) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
 	c.audited = true
-	return survivors.Audit(committed), nil
+	found := survivors.Audit(committed)
+	c.doubtReshaped(&found, endOf)
+	return found, nil
 }
 
 // horizonOf returns the revision up to which a shard may have commits that no trace shows. The

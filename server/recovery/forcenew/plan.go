@@ -70,6 +70,8 @@ type clusterPlan struct {
 	reverted []*kvdpb.RevisionSpan
 	// unreadable is set if the audit has failed to read a replica, so that all must be verified.
 	unreadable bool
+	// reshaped is set if commits are unchecked because a replica has missed a split or merge.
+	reshaped bool
 	// next is the new cluster state, which continues after revision unless that is 0.
 	next     *kvdpb.PlacementState
 	revision int64
