@@ -299,7 +299,7 @@ func (v *salvage) completeTxns(all survivors) {
 		}
 	}
 	upto, checked := v.revision, found.Checked
-	if len(found.Partial) > 0 {
+	if len(found.Partial) > 0 || lacksUnknownCommit(shards, commits, max(v.compact, v.view.CompactRevision), v.revision) {
 		upto = min(upto, found.Whole())
 	}
 	whole := upto

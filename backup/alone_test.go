@@ -380,6 +380,24 @@ func TestSnapshotStopsAtSlowestReplicaIfOlderCommitsAreUnknown(t *testing.T) {
 	}
 }
 
+func TestSnapshotEndsBeforePartialTxnThatRestartedMembersHaveForgotten(t *testing.T) {
+	// The right shard has last committed together with the left shard at the revision shared.
+	for shared, want := range map[int64]string{0: "", 4: "", 7: crossshard.OmittedWrites.Label(4)} {
+		s := newSurvivor(t)
+		behind, ahead := &shardTxns{revision: 4}, &shardTxns{start: userKey("m"), revision: 9}
+		behind.Partners = &kvdpb.TxnPartners{}
+		ahead.Partners = &kvdpb.TxnPartners{Partners: []*kvdpb.TxnPartner{{Key: userKey("b"), Last: shared}}}
+		v := &salvage{Saver: newSaver(t, 1, s, s, true), pinned: &pinned{}, exact: true}
+		v.view, v.revision, v.requests = s.view, 9, make([]pinRequest, 2)
+		for _, txns := range []*shardTxns{behind, ahead} {
+			v.parts = append(v.parts, salvagedShard{shard: &kvdpb.Descriptor{}, from: survivingReplica{&kvdpb.SurvivingReplica{}, 1},
+				source: &localSource{txns: txns}, txns: txns})
+		}
+		v.completeTxns(survivors{1: {ForgottenRevision: 9}})
+		require.Equal(t, want, v.defect)
+	}
+}
+
 func TestSaveWithoutQuorumReportsIncompleteDataInVersionString(t *testing.T) {
 	s := newSurvivor(t)
 	expect := func(want crossshard.SnapshotDefect, after int64) {

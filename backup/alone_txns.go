@@ -157,6 +157,25 @@ func auditTxns(shards []*shardTxns, ledger []crossshard.Commit, dropped int64) (
 	return commits, all.Audit(commits)
 }
 
+// lacksUnknownCommit reports whether a shard's record of its partners proves that another shard
+// lacks a commit that is not in known, as after a restart. It considers only the revisions above
+// after and up to upto.
+func lacksUnknownCommit(shards []*shardTxns, known map[string]crossshard.Commit, after, upto int64) bool {
+	all := make(crossshard.Survivors, len(shards))
+	for i, s := range shards {
+		all[i] = crossshard.Remains{Start: s.start, Revision: s.revision}
+	}
+	audited := map[int64]bool{}
+	for _, c := range known {
+		audited[c.Record.Revision] = true
+	}
+	return slices.ContainsFunc(shards, func(s *shardTxns) bool {
+		return slices.ContainsFunc(s.Partners.GetPartners(), func(p *kvdpb.TxnPartner) bool {
+			return p.Last > max(after, all.Of(p.Key).Revision) && p.Last <= upto && !audited[p.Last]
+		})
+	})
+}
+
 // pending returns those of the commits that the shard has prepared, but has not applied yet.
 func (s *shardTxns) pending(commits map[string]crossshard.Commit) (committed []*kvdpb.TxnDecision) {
 	for id, p := range s.Prepared {
