@@ -61,7 +61,7 @@ func openHealth(c *cluster.Cluster, s healthSources) *clusterHealth {
 		Reports: c.Reports, Peers: c.Mesh.Peers, Decisions: c.Placement.Decisions, Bottlenecks: c.Placement.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Surplus: s.Storage.SurplusBytes, Busiest: s.Usage.Busiest, Work: h.work, Archiver: s.Backup, Unchecked: s.Unchecked,
-		Excluded: c.Membership.Excluded, Hung: h.hung, NewerMembers: c.NewerMembers,
+		Excluded: c.Membership.Excluded, Hung: h.hung, NewerMembers: c.NewerMembers, AwaitsRecovery: c.Host.Restored,
 	})
 	c.Reports.Condition = h.Condition.Report
 	h.Safety.Register(c.Calls)

@@ -61,6 +61,8 @@ type Config struct {
 	Alive func(member uint64) bool
 	// Excluded reports whether this member has no leader because it was removed.
 	Excluded func() bool
+	// AwaitsRecovery means that this member has started with the file recovery.signal.
+	AwaitsRecovery bool
 	// Reports requests the reports of all members.
 	Reports *poll.Reports
 	// Size returns the size of the rows in this member's replicas, in bytes.

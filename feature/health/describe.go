@@ -104,6 +104,9 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out.FaultTolerance.Advice, out.FaultTolerance.Command = voters.advice(to, k.limits)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
 	out.Problems = withFaults(out.Problems, faults)
+	if c.cfg.AwaitsRecovery {
+		out.Problems = withRecoverySignal(out, n.of(out.MemberId))
+	}
 	if c.cfg.Excluded() { // the other problems follow from an outdated state
 		out.Problems = []*kvdpb.Problem{{
 			Kind: kvdpb.Problem_NO_LEADER, MemberId: out.MemberId,

@@ -80,6 +80,22 @@ func (j *problemFinder) cluster() {
 	}
 }
 
+// withRecoverySignal returns the problems as seen by a member that waits for a recovery. Such a
+// member runs no replica, so waiting for an election does not help.
+func withRecoverySignal(s *kvdpb.StatusResponse, member string) []*kvdpb.Problem {
+	p := &kvdpb.Problem{
+		Kind: kvdpb.Problem_NO_LEADER, MemberId: s.MemberId,
+		What:    member + " serves no keys and waits for a recovery, because its data directory has the file recovery.signal",
+		Advice:  "start all members with this file, review the plan, and run kvctl recover; if the other members have quorum, replace this member instead",
+		Command: "kvctl recover --dry-run",
+	}
+	if s.Tenant != "" {
+		p.Advice, p.Command = textutil.ContactHostAdministrator, ""
+	}
+	others := slices.DeleteFunc(slices.Clone(s.Problems), func(o *kvdpb.Problem) bool { return o.Kind == kvdpb.Problem_NO_LEADER })
+	return append([]*kvdpb.Problem{p}, others...)
+}
+
 // electionAdvice advises waiting for an election, unless the quorum may depend on a member that
 // cannot record its vote or catch up, because its disk hangs or is full.
 func (j *problemFinder) electionAdvice(duration string) string {

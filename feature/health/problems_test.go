@@ -175,6 +175,16 @@ func TestNoRemovalIsAdvisedWithoutQuorum(t *testing.T) {
 	}
 }
 
+func TestRecoverySignalIsReportedInsteadOfAnElection(t *testing.T) {
+	s := well()
+	s.LeaderMemberId = 0
+	s.Problems = findProblems(s, &census{}, name)
+	found := withRecoverySignal(s, "m1")
+	require.Len(t, found, 1)
+	require.Contains(t, found[0].What, "recovery.signal")
+	require.Equal(t, "kvctl recover --dry-run", found[0].Command)
+}
+
 func TestShortLivedCertificateWarnsOnlyNearExpiry(t *testing.T) {
 	s := well()
 	c := s.Members[0].Report.Certificates[0]
