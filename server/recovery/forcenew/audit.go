@@ -136,6 +136,9 @@ func (c *clusterPlan) audit(ctx context.Context, trace Tracer, choice kvdpb.Part
 		return cmp.Or(ctx.Err(), err)
 	case err != nil:
 		s.Inexact, c.unreadable = "their keys cannot be read: "+err.Error(), true
+	case c.reshaped:
+		s.Inexact = fmt.Sprintf("a replica has missed a split or merge, so the commits from revision %d to %d cannot be checked",
+			found.Checked+1, found.Unchecked)
 	case found.Unchecked != 0:
 		s.Inexact = fmt.Sprintf("the Raft logs no longer have the commits from revision %d to %d", found.Checked+1, found.Unchecked)
 	case s.Reverted.Compacted:
@@ -178,7 +181,9 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 	add := func(req *kvdpb.TraceRequest, p *piece) {
 		req.Revision, req.Replicas[p.group.best.Shard] = oldest, p.group.best.Replica
 	}
-	err := c.ask(ctx, trace, c.where(func(*piece) bool { return true }), add, func(_ []*piece, resp *kvdpb.TraceResponse) error {
+	endOf := map[*piece]*kvdpb.ShardTrace{}
+	isBest := func(p *piece) bool { return p.group == c.groups[p.group.best.Shard] }
+	take := func(asked []*piece, resp *kvdpb.TraceResponse) error {
 		for _, t := range resp.Txns {
 			txns.add(t)
 		}
@@ -186,10 +191,23 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 			if end.Horizon == nil {
 				return errOlderRelease
 			}
-			ends[end.Shard] = end
+			for _, p := range asked {
+				if p.group.best.Shard != end.Shard {
+					continue
+				}
+				endOf[p] = end
+				if isBest(p) {
+					ends[end.Shard] = end
+				}
+			}
 		}
 		return nil
-	})
+	}
+	err := c.ask(ctx, trace, c.where(isBest), add, take)
+	// A request can name only one replica of each shard.
+	for _, p := range c.where(func(p *piece) bool { return !isBest(p) }) {
+		err = cmp.Or(err, c.ask(ctx, trace, []*piece{p}, add, take))
+	}
 	if err != nil {
 		return crossshard.Findings{}, err
 	}
@@ -200,7 +218,7 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 		if p.offer == nil {
 			continue // nothing brings back the parts in an empty range
 		}
-		end := ends[p.group.best.Shard]
+		end := endOf[p]
 		r.Revision, r.Horizon, r.Partners = p.revision, c.horizonOf(end, ends), end.GetPartners()
 		for _, id := range end.GetPrepared() {
 			r.Prepared[string(id)] = !p.frozen()
@@ -214,7 +232,9 @@ func (c *clusterPlan) findPartial(ctx context.Context, trace Tracer) (crossshard
 		slices.SortStableFunc(p.decisions, func(a, b *kvdpb.TxnDecision) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
 	c.audited = true
-	return survivors.Audit(committed), nil
+	found := survivors.Audit(committed)
+	c.doubtReshaped(&found, endOf)
+	return found, nil
 }
 
 // horizonOf returns the revision up to which a shard may have commits that no trace shows. The
