@@ -52,7 +52,7 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		checkFinished(t, c, build)
 	})
 	t.Run("forced", func(t *testing.T) { require.NotEmpty(t, checkForced(t, build, f, 0)) })
-	// This member lacks the last writes and the split, and its old logs cannot show what is partial.
+	// This member lacks the last writes and the split, and its logs cannot show what is partial.
 	t.Run("forced from behind", func(t *testing.T) { checkForced(t, build, f, 2, "--force-partial=rewind") })
 	late, ok := lateMembers[f.level(t)]
 	if !ok {
