@@ -69,7 +69,10 @@ func TestCopyCannotDeleteTheLogOfARunningMember(t *testing.T) {
 	c.requireCheck("")
 	c.runKvd(m)
 	c.serving(m)
-	require.NotContains(t, must(c.kvctlAdopt("finish", original))(t), "Kept")
+	// Only the data that the undo has set aside remains, in the data and WAL directories.
+	out = must(c.kvctlAdopt("finish", original))(t)
+	require.Equal(t, 2, strings.Count(out, "Kept"), out)
+	require.Equal(t, 2, strings.Count(out, "from an undone conversion"), out)
 	require.Empty(t, must(filepath.Glob(filepath.Join(c.paths(m).WAL, "*.wal")))(t))
 }
 

@@ -81,7 +81,9 @@ apiserver put /registry/events/web started --lease "$(apiserver lease grant 3600
 		g.run("mv /etc")
 		require.Equal(t, before, objects(t))
 		sh.run(t, "apiserver put /registry/pods/web back; kvctl --tenant neighbor put still writable")
-		p.requireSecured(t)
+		_, err = sh.try(t, "kvctl get /registry/pods/web")
+		require.ErrorContains(t, err, "this cluster has been migrated")
+		p.requireSecured(t, "--consistency=s")
 	})
 }
 

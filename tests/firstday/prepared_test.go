@@ -55,12 +55,14 @@ kvctl --tenant neighbor put secret intact`)
 }
 
 // requireSecured checks that the guides have neither opened the cluster nor lost its tenant.
-func (p *prepared) requireSecured(t *testing.T) {
+// flags are added to the reads of the user app.
+func (p *prepared) requireSecured(t *testing.T, flags ...string) {
 	t.Helper()
 	require.Equal(t, "intact\n", p.sh.retry(t, "kvctl --tenant neighbor get secret --print-value-only"))
-	p.sh.run(t, p.as("prod", "app", "m1")+"get /app/")
+	asApp := func(command string) string { return p.as("prod", "app", "m1") + command + " " + strings.Join(flags, " ") }
+	p.sh.run(t, asApp("get /app/"))
 	for _, command := range []string{"get /other", "--tenant neighbor get secret"} {
-		_, err := p.sh.try(t, p.as("prod", "app", "m1")+command)
+		_, err := p.sh.try(t, asApp(command))
 		require.ErrorContains(t, err, "permission denied")
 	}
 }
