@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,8 @@ import (
 // laggingAlarms applies the committed alarms only at a barrier, and never if hung is set.
 type laggingAlarms struct {
 	Alarms
+	// mu protects applied, which a check in the background writes.
+	mu                 sync.Mutex
 	applied, committed []*kvdpb.Alarm
 	barriers           int
 	err                error
@@ -26,11 +29,17 @@ type laggingAlarms struct {
 	hung               bool
 }
 
-func (a *laggingAlarms) ActiveAlarms() []*kvdpb.Alarm { return a.applied }
+func (a *laggingAlarms) ActiveAlarms() []*kvdpb.Alarm {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.applied
+}
 
 func (a *laggingAlarms) CurrentAlarms(context.Context) ([]*kvdpb.Alarm, error) {
 	a.barriers++
 	time.Sleep(a.delay)
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if a.err == nil && !a.hung {
 		a.applied = a.committed
 	}
