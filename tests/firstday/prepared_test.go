@@ -59,7 +59,9 @@ kvctl --tenant neighbor put secret intact`)
 func (p *prepared) requireSecured(t *testing.T, flags ...string) {
 	t.Helper()
 	require.Equal(t, "intact\n", p.sh.retry(t, "kvctl --tenant neighbor get secret --print-value-only"))
-	asApp := func(command string) string { return p.as("prod", "app", "m1") + command + " " + strings.Join(flags, " ") }
+	asApp := func(command string) string {
+		return p.as("prod", "app", "m1") + command + " " + strings.Join(flags, " ")
+	}
 	p.sh.run(t, asApp("get /app/"))
 	for _, command := range []string{"get /other", "--tenant neighbor get secret"} {
 		_, err := p.sh.try(t, asApp(command))
