@@ -186,6 +186,12 @@ func (d *disaster) spareMissed() {
 
 func (m missed) has(other *member) bool { return other == m.stale || other == m.added }
 
+// knowsNoSurvivor reports whether m has missed the addition of the only survivor. It then has no
+// address at which it could learn of its removal.
+func (d *disaster) knowsNoSurvivor(m *member) bool {
+	return m == d.missed.stale && slices.Equal(d.survivors, []*member{d.missed.added})
+}
+
 // awaitMissed gives the members of a missed addition the time to redial over the repaired link.
 func (d *disaster) awaitMissed() {
 	if d.missed.added != nil {

@@ -312,11 +312,18 @@ func (d *disaster) checkAftermath() {
 		m.Start()
 	}
 	d.eventually("the lost members are rejected", func(context.Context) error {
-		if i := slices.IndexFunc(d.lost, (*member).Running); i >= 0 {
-			return fmt.Errorf("%s runs", d.lost[i].Name)
+		for _, m := range d.lost {
+			if m.Running() && !d.knowsNoSurvivor(m) {
+				return fmt.Errorf("%s runs", m.Name)
+			}
 		}
 		return nil
 	})
+	for _, m := range d.lost {
+		if m.Running() && within(callTimeout, func(ctx context.Context) error { return d.putAndGet(ctx, m, "lost") }) == nil {
+			d.Fail("the lost member %s serves", m.Name)
+		}
+	}
 	d.until(completionTimeout, "the shards are repaired", func(ctx context.Context) error {
 		list, err := via.admin().List(ctx, &kvdpb.ShardListRequest{})
 		for _, s := range list.GetShards() {
