@@ -14,6 +14,23 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
+// alignLog restores what a crash has left in a replica's state machine but not in its log.
+//
+// The commit index is not synced, so it can be below the applied index. Dragonboat sends no
+// snapshot until it has committed that far again, which never happens if the quorum needs the
+// replica that waits for the snapshot. Applied entries were committed, so the index can be raised.
+// That is not safe without fsync, because the log may then hold entries that were overwritten.
+func (h *Host) alignLog(shard, replica, applied uint64) error {
+	store := h.logs.Load()
+	switch {
+	case store == nil:
+		return ErrStopped
+	case h.cfg.UnsafeNoFsync:
+		return h.skipLostTail(store, shard, replica, applied)
+	}
+	return store.RaiseCommit(shard, replica, applied)
+}
+
 // skipLostTail repairs a replica's log that ends before the last applied entry. It makes the log
 // continue after that entry.
 //
@@ -24,11 +41,7 @@ import (
 // The snapshot gets the term of the last surviving entry. That term is usually right, because few
 // entries are lost and elections are rare. If it is wrong, the leader finds that the logs do not
 // match, and sends a real snapshot.
-func (h *Host) skipLostTail(shard, replica, applied uint64) error {
-	store := h.logs.Load()
-	if store == nil {
-		return ErrStopped
-	}
+func (h *Host) skipLostTail(store *logstore.Store, shard, replica, applied uint64) error {
 	last, err := store.Last(shard, replica)
 	if err != nil || applied <= last {
 		return err

@@ -49,3 +49,39 @@ func TestGroupRecoversFromLosingEndOfLogWhenFsyncIsDisabled(t *testing.T) {
 	}
 	propose(10)
 }
+
+// A crash loses the last commit index, although the state machine has stored that entry. The
+// replica must still send a snapshot to the only other one, without which nothing can commit.
+func TestReplicaThatLostItsCommitIndexSendsSnapshot(t *testing.T) {
+	c := newTestCluster(t, 3, nil)
+	c.group(1, 3)
+	crashed, lost, behind := c.nodes[0], c.nodes[1], c.nodes[2]
+	c.lead(1, crashed, crashed.id)
+	behind.stop()
+	want := []string{"a", "b", "c"}
+	c.propose(1, "a")
+	c.propose(1, "b")
+	c.converged(1, want[:2], crashed)
+	require.NoError(t, crashed.host.RequestSnapshot(c.ctx(), 1, true, 0))
+	c.propose(1, "c")
+	c.converged(1, want, crashed)
+
+	logs, kept := filepath.Join(crashed.dir, entriesElement), filepath.Join(crashed.dir, "kept")
+	require.NoError(t, os.CopyFS(kept, os.DirFS(logs)))
+	require.NoError(t, crashed.machine(1).Sync())
+	applied := crashed.machine(1).mu.state.Applied
+	lost.stop()
+	crashed.stop()
+	require.NoError(t, os.RemoveAll(logs))
+	require.NoError(t, os.Rename(kept, logs))
+
+	crashed.start()
+	snapshot := (&replica{host: crashed.host, shard: 1, id: crashed.id}).snapshotIndex()
+	stored, err := crashed.host.logs.Load().ReadRaftState(1, crashed.id, snapshot)
+	require.NoError(t, err)
+	require.Less(t, stored.State.Commit, applied)
+	crashed.run(ReplicaConfig{Shard: 1, Contains: &applied})
+	behind.start()
+	behind.run(ReplicaConfig{Shard: 1})
+	c.converged(1, want, behind)
+}

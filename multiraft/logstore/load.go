@@ -81,6 +81,21 @@ func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState
 	return state, nil
 }
 
+// RaiseCommit records that a stopped replica's entries up to index are committed. It does nothing
+// if the log ends before that entry.
+func (s *Store) RaiseCommit(shard, replica, index uint64) error {
+	r, err := s.replica(raftio.NodeInfo{ShardID: shard, ReplicaID: replica})
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if rec := &r.mu.record; rec.commit < index && index <= rec.last {
+		rec.commit, r.mu.dirty = index, true
+	}
+	return nil
+}
+
 // Last returns the index of a replica's last entry, or of its snapshot if that is later.
 func (s *Store) Last(shard, replica uint64) (uint64, error) {
 	r, err := s.replica(raftio.NodeInfo{ShardID: shard, ReplicaID: replica})
