@@ -61,7 +61,7 @@ func (h *Hub) backfillAfterScan(ctx context.Context, s *segment, v contents, sn 
 	limit, bytes := int(h.ringLimit.Load()), 0
 	next, err := sn.Events(ctx, s.span, first, floor, h.cfg.WindowBytes, func(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) bool {
 		if e, ok := newEntry(rev, sub, kv, tombstone); ok {
-			entries, bytes = append(entries, e), bytes+e.size()+entryOverhead
+			entries, bytes = append(entries, e), bytes+e.memory()
 		}
 		return bytes <= limit
 	})
@@ -89,7 +89,9 @@ func (s *segment) prepend(entries []*entry, bytes int, first, last int64, limit 
 		return false
 	}
 	s.mu.entries = slices.Concat(entries, s.mu.entries)
-	s.mu.bytes += bytes
+	for _, e := range entries {
+		s.chargeLocked(e)
+	}
 	s.mu.floor = first - 1
 	if invariants.Enabled {
 		s.checkLocked(len(s.mu.entries))

@@ -30,6 +30,7 @@ type Snapshot interface {
 	Events(ctx context.Context, span keyspace.Span, from, to int64, maxBytes int, fn mvcc.VisitEvent) (next int64, err error)
 	GetAt(key []byte, rev int64) (*mvccpb.KeyValue, error)
 	LastRevision() int64
+	CompactRevision() int64
 	Close()
 }
 
@@ -102,9 +103,9 @@ type Config struct {
 	Election time.Duration
 	Logger   *zap.Logger
 
-	// RingBytes limits the memory of all ring buffers together, counting keys, values and a fixed
-	// overhead per event. Default 64 MiB. Watches that catch up on several shards may use half as
-	// much again to read ahead.
+	// RingBytes limits the memory of all ring buffers together, counting keys, values, previous
+	// values and a fixed overhead per event. Default 64 MiB. Watches that catch up on several shards
+	// may use half as much again to read ahead.
 	RingBytes int
 	// StreamBytes limits the send queue of one stream. Beyond it, the stream's watches stall and
 	// later catch up from disk. Default 4 MiB.

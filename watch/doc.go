@@ -21,6 +21,8 @@
 //     watches share. The table of segments ([topology]) is immutable. A split replaces segments
 //     with new ones that continue where the old ones ended, so positions refer to spans and never
 //     to shard IDs.
+//   - Previous values (prev_kv) come from the ring buffer if it still has the key's previous event,
+//     and otherwise from the store. They count toward the buffer's limit (ring_prevs.go).
 //   - A group delivers events to all watches whose ranges touch the same segments, up to the
 //     revision that all those segments have resolved. For a single segment, that is everything
 //     applied. For several segments, events are merged by revision. There is no global sorter.

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"bytes"
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -10,7 +11,7 @@ import (
 )
 
 // entry is one event, shared by the ring buffer of its segment and by every watch that receives it.
-// All fields except prev are immutable.
+// Once it is shared, only prev and charged change.
 type entry struct {
 	rev, sub int64
 	// revisionEvents is the number of events of this revision in the whole key space, or 0 if that
@@ -25,6 +26,10 @@ type entry struct {
 	// prev is the event with its previous value. It is set when a watch with prev_kv first needs
 	// it.
 	prev atomic.Pointer[mvccpb.Event]
+	// earlier is the position of the key's previous event, or zero if that is unknown.
+	earlier position
+	// charged is what the entry counts for in its ring buffer. That segment's lock guards it.
+	charged int
 }
 
 // entryOverhead is the approximate memory of an event without its key and value.
@@ -64,6 +69,26 @@ func (e *entry) isCreate() bool { return !e.isDelete() && e.kv.CreateRevision ==
 
 func (e *entry) size() int { return len(e.key) + len(e.kv.Value) }
 
+// memory returns the approximate memory of the event, including its previous value if it has one.
+func (e *entry) memory() int {
+	size := entryOverhead + e.size()
+	if prev := e.prev.Load().GetPrevKv(); prev != nil {
+		size += entryOverhead + len(prev.Value)
+	}
+	return size
+}
+
+// stored returns a copy of the version that the event wrote, or nil if the event is a deletion.
+func (e *entry) stored() *mvccpb.KeyValue {
+	if e.isDelete() {
+		return nil
+	}
+	return &mvccpb.KeyValue{
+		Value: bytes.Clone(e.kv.Value), Lease: e.kv.Lease,
+		CreateRevision: e.kv.CreateRevision, ModRevision: e.rev, Version: e.kv.Version,
+	}
+}
+
 // setPrev records the key's previous value for watches with prev_kv. prev is nil if that value was
 // compacted or the key did not exist.
 func (e *entry) setPrev(prev *mvccpb.KeyValue) {
@@ -71,15 +96,11 @@ func (e *entry) setPrev(prev *mvccpb.KeyValue) {
 		e.prev.Store(&e.event)
 		return
 	}
-	user, ok := keyspace.UserKey(prev.Key)
-	if !ok {
-		user = e.kv.Key
-	}
 	e.prev.Store(&mvccpb.Event{
 		Type: e.event.Type,
 		Kv:   &e.kv,
 		PrevKv: &mvccpb.KeyValue{
-			Key: user, Value: prev.Value, Lease: prev.Lease,
+			Key: e.kv.Key, Value: prev.Value, Lease: prev.Lease,
 			CreateRevision: prev.CreateRevision, ModRevision: prev.ModRevision, Version: prev.Version,
 		},
 	})

@@ -6,8 +6,8 @@ import (
 )
 
 // This file limits the memory that a tenant's previous values (prev_kv) use. A delete event is
-// small, but its previous value can be large. The byte limits of the ring buffers and of catch-up
-// reads therefore do not bound the previous values.
+// small, but its previous value can be large. Catch-up reads count only the events, and a ring
+// buffer always keeps its newest revision, so their byte limits do not bound the previous values.
 
 const (
 	// sharedPrevBytes decides whether an event's previous value (prev_kv) is cached with the event
@@ -46,16 +46,18 @@ func (r *prevReader) complete(e *entry, maxBytes int) (*entry, error) {
 	if r.copied > maxBytes {
 		return nil, errPrevsTooLarge
 	}
-	c := &entry{rev: e.rev, sub: e.sub, key: e.key}
+	c := &entry{rev: e.rev, sub: e.sub, key: e.key, earlier: e.earlier}
 	c.kv.Key, c.kv.Value, c.kv.Lease = e.kv.Key, e.kv.Value, e.kv.Lease
 	c.kv.CreateRevision, c.kv.ModRevision, c.kv.Version = e.kv.CreateRevision, e.kv.ModRevision, e.kv.Version
 	c.event.Type, c.event.Kv = e.event.Type, &c.kv
-	if err := r.read(c); err != nil {
+	s, err := r.load(c)
+	if err != nil {
 		return nil, err
 	}
 	size := len(c.prev.Load().GetPrevKv().GetValue())
 	if size <= e.size()+sharedPrevBytes {
-		e.prev.Store(c.prev.Load())
+		e.setPrev(c.prev.Load().GetPrevKv())
+		s.chargePrev(e, int(r.hub.ringLimit.Load()))
 		return e, nil
 	}
 	if r.copies == nil {

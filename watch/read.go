@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -174,17 +173,27 @@ func (r *prevReader) fill(n *node) error {
 	return nil
 }
 
-// read loads one entry's previous value. As in etcd, a compacted value counts as absent.
+// read gives a shared entry its previous value, unless it has one.
 func (r *prevReader) read(e *entry) error {
 	if e.prev.Load() != nil {
 		return nil
 	}
+	s, err := r.load(e)
+	if err == nil {
+		s.chargePrev(e, int(r.hub.ringLimit.Load()))
+	}
+	return err
+}
+
+// load sets an entry's previous value, from the ring buffer or else from the store, and returns the
+// key's segment. As in etcd, a compacted value counts as absent, even if it is still there.
+func (r *prevReader) load(e *entry) (*segment, error) {
 	if r.topology == nil {
 		r.topology, r.snapshots = r.hub.topology.Load(), map[*segment]bounded{}
 	}
 	segs := r.topology.covering(keyspace.Key(e.key))
 	if len(segs) != 1 {
-		return errMoved
+		return nil, errMoved
 	}
 	s := segs[0]
 	sn, open := r.snapshots[s]
@@ -193,30 +202,34 @@ func (r *prevReader) read(e *entry) error {
 			// The key has no local replica to read the previous value from. The event comes from a
 			// local replica that has since been removed, or was read from another member before a
 			// watcher with prev_kv joined the group.
-			return errMoved
+			return nil, errMoved
 		}
 		v := s.contents()
 		have := max(v.have, v.staged)
 		opened, err := r.hub.snapshot(s)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		sn = bounded{opened, have}
 		r.snapshots[s] = sn
 	}
 	if sn.have < e.rev-1 {
-		return errLags
+		return nil, errLags
 	}
-	if e.rev-1 < r.hub.compacted.Load() { // treat a compacted previous value as missing, even if the replica still has it
+	if e.rev-1 < max(r.hub.compacted.Load(), sn.CompactRevision()) {
 		e.setPrev(nil)
-		return nil
+		return s, nil
+	}
+	if earlier := s.previous(e); earlier != nil {
+		e.setPrev(earlier.stored())
+		return s, nil
 	}
 	prev, err := sn.GetAt(e.key, e.rev-1)
-	if err != nil && !errors.Is(err, mvcc.ErrCompacted) {
-		return fmt.Errorf("read %s at revision %d: %w", keyspace.Format(e.key), e.rev-1, err)
+	if err != nil {
+		return nil, fmt.Errorf("read %s at revision %d: %w", keyspace.Format(e.key), e.rev-1, err)
 	}
 	e.setPrev(prev)
-	return nil
+	return s, nil
 }
 
 // fillPrevs reads the previous values (prev_kv) that the group's watchers need, and returns the

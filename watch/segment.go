@@ -30,6 +30,9 @@ type segment struct {
 		entries []*entry
 		bytes   int
 		floor   int64
+		// newest maps the hash of a key to its last event in entries. It is nil until a watch needs
+		// a previous value (see ring_prevs.go).
+		newest map[uint64]*entry
 		// resolved is the revision up to which all events of the span are known. It is the highest
 		// revision that watches may have seen.
 		resolved int64
@@ -160,8 +163,7 @@ func (s *segment) append(entries []*entry, limit int) error {
 				keyspace.Format(e.key), e.rev, s.span, s.mu.entries[n-1].rev)
 		}
 		s.mu.resolved = max(s.mu.resolved, e.rev)
-		s.mu.entries = append(s.mu.entries, e)
-		s.mu.bytes += e.size() + entryOverhead
+		s.addLocked(e)
 		s.mu.have = max(s.mu.have, e.rev)
 	}
 	if len(s.mu.entries) > before {
@@ -187,9 +189,8 @@ func (s *segment) appendStaged(entries []*entry, limit int) bool {
 		return false
 	}
 	for _, e := range entries {
-		s.mu.bytes += e.size() + entryOverhead
+		s.addLocked(e)
 	}
-	s.mu.entries = append(s.mu.entries, entries...)
 	s.mu.have = max(s.mu.have, first-1)
 	s.mu.resolved, s.mu.inherited, s.mu.staged = last, last, last
 	s.trimLocked(limit)
@@ -226,7 +227,8 @@ func (s *segment) pass(rev int64) {
 	}
 	s.storedLocked(rev)
 	s.mu.resolved = max(s.mu.resolved, rev)
-	s.mu.entries, s.mu.bytes, s.mu.floor = nil, 0, s.mu.resolved
+	s.clearLocked()
+	s.mu.floor = s.mu.resolved
 	s.wakeLocked()
 }
 
@@ -235,18 +237,12 @@ func (s *segment) pass(rev int64) {
 func (s *segment) trimLocked(limit int) {
 	n := len(s.mu.entries)
 	drop := 0
-	for s.mu.bytes > limit && drop < n {
-		rev, end, size := s.mu.entries[drop].rev, drop, 0
-		for end < n && s.mu.entries[end].rev == rev {
-			size += s.mu.entries[end].size() + entryOverhead
-			end++
+	for s.mu.bytes > limit && drop < n && s.mu.entries[drop].rev < s.mu.entries[n-1].rev {
+		for s.mu.floor = s.mu.entries[drop].rev; s.mu.entries[drop].rev == s.mu.floor; drop++ {
+			s.mu.bytes -= s.mu.entries[drop].charged
 		}
-		if end == n {
-			break
-		}
-		drop, s.mu.floor = end, rev
-		s.mu.bytes -= size
 	}
+	s.forgetLocked(s.mu.entries[:drop])
 	// Readers share the array, so the dropped entries cannot be cleared. They are freed when append
 	// next reallocates it.
 	s.mu.entries = s.mu.entries[drop:]
@@ -288,7 +284,7 @@ func (s *segment) jump(rev int64) {
 	}
 	s.storedLocked(rev)
 	if rev > s.mu.resolved {
-		s.mu.entries, s.mu.bytes = nil, 0
+		s.clearLocked()
 		s.mu.resolved, s.mu.floor = rev, rev
 	}
 	s.wakeLocked()

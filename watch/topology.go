@@ -240,7 +240,7 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 		for _, e := range v.entries {
 			if s.span.Contains(e.key) {
 				s.mu.entries = append(s.mu.entries, e)
-				s.mu.bytes += e.size() + entryOverhead
+				s.chargeLocked(e)
 			}
 		}
 	}
@@ -252,7 +252,7 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 	}
 	s.mu.have = s.source.mu.last
 	if s.mu.have > resolved {
-		s.mu.entries, s.mu.bytes = nil, 0
+		s.clearLocked()
 		s.mu.resolved, s.mu.floor = s.mu.have, s.mu.have
 	}
 }

@@ -173,6 +173,8 @@ func (tw *twin) same(x *twinWatch, ev *mvccpb.Event, c change) {
 		require.Less(tw.t, c.rev-1, tw.compactMax, "previous value missing")
 	default:
 		require.Equal(tw.t, prev.ModRevision, ev.PrevKv.ModRevision)
+		require.Equal(tw.t, prev.CreateRevision, ev.PrevKv.CreateRevision)
+		require.Equal(tw.t, prev.Version, ev.PrevKv.Version)
 		require.Equal(tw.t, string(prev.Value), string(ev.PrevKv.Value))
 		require.Equal(tw.t, string(c.kv.Key[1:]), string(ev.PrevKv.Key))
 	}
@@ -399,6 +401,7 @@ func (tw *twin) step() {
 	for _, name := range tw.w.streamNames() {
 		tw.check(name)
 	}
+	checkRings(tw.t, tw.w.hub)
 }
 
 // respond responds to a pending batch of queries to shard owners. Each shard gets a current

@@ -68,6 +68,8 @@ type world struct {
 
 // simShard is a shard's committed log and the state of its local replica.
 type simShard struct {
+	// gets counts the previous values that were read from the store.
+	gets int
 	desc *kvdpb.Descriptor // as of the newest entry
 	log  []logEntry
 	// base is the state before the first log entry, which the shard inherited from its parent.
@@ -538,7 +540,10 @@ func (sn *simSnapshot) Close() {}
 
 func (sn *simSnapshot) LastRevision() int64 { return sn.s.lastAt(uint64(sn.applied)) }
 
+func (sn *simSnapshot) CompactRevision() int64 { return sn.compacted }
+
 func (sn *simSnapshot) GetAt(key []byte, rev int64) (*mvccpb.KeyValue, error) {
+	sn.s.gets++
 	if rev < sn.compacted {
 		return nil, &mvcc.CompactedError{CompactRevision: sn.compacted}
 	}
