@@ -99,7 +99,8 @@ func newShardSplitCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:   "split <key>",
 		Short: "Splits a shard at a key",
 		Long: `Splits the shard that holds the key and shows both halves. The key becomes the first key of the
-right half, and does not need to exist.
+right half, and does not need to exist. The command warns if a small store now has so many shards
+that writes become slower.
 
 A key that starts with a double quote is parsed as a Go string, which is how list and show print
 such keys. With --escaped, the key is parsed as the contents of a Go string, so --escaped 'a\x00b'
@@ -116,6 +117,7 @@ and '"a\x00b"' are the same key.`,
 				if err != nil {
 					return err
 				}
+				defer warnOfSmallShards(ctx, cmd.ErrOrStderr(), admin)
 				return show(cmd.OutOrStdout(), []*kvdpb.ShardInfo{response.Left, response.Right})
 			})
 		},

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/clitest"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 func TestShardListPrintsAlignedColumnsOrTable(t *testing.T) {
@@ -93,6 +94,32 @@ func TestShardSplitParsesQuotedAndEscapedKeys(t *testing.T) {
 		require.Contains(t, errs, "Error: ")
 	}
 	require.Len(t, admin.SplitKeys, count)
+}
+
+func TestShardSplitWarnsOfManySmallShards(t *testing.T) {
+	for _, row := range []struct {
+		shards, members int
+		bytes           int64
+		warning         string
+	}{
+		{shards: 9, members: 3, bytes: 1e6, warning: "Warning: the store has 9 shards for only 9.0 MB of data"},
+		{shards: 19, members: 9, bytes: 1e6, warning: "To return to 18 shards"},
+		{shards: 8, members: 3, bytes: 1e6},
+		{shards: 18, members: 9, bytes: 1e6},
+		{shards: 64, members: 3, bytes: 100e6},
+		{shards: 64, members: 3, bytes: -1},
+	} {
+		admin := &clitest.ShardAdmin{}
+		for i := range row.shards {
+			replicas := []*kvdpb.ShardReplica{{MemberId: uint64(i % row.members)}}
+			admin.Shards = append(admin.Shards, &kvdpb.ShardInfo{Id: uint64(i), SizeBytes: row.bytes, Replicas: replicas})
+		}
+		out, errs, code := kvctl("--endpoints", clitest.Serve(t, admin), "shard", "split", "k", "-w", "json")
+		require.Zero(t, code, errs)
+		require.True(t, json.Valid([]byte(out)))
+		require.Equal(t, row.warning == "", errs == "", "%+v: %s", row, errs)
+		require.Contains(t, errs, row.warning)
+	}
 }
 
 func TestShardCommandErrorsHaveMessageAndExitCode(t *testing.T) {
