@@ -89,8 +89,9 @@ func (s *segment) prepend(entries []*entry, bytes int, first, last int64, limit 
 		return false
 	}
 	s.mu.entries = slices.Concat(entries, s.mu.entries)
-	for _, e := range entries {
-		s.chargeLocked(e)
+	s.mu.first -= int64(len(entries))
+	for i, e := range entries {
+		s.placeLocked(e, s.mu.first+int64(i))
 	}
 	s.mu.floor = first - 1
 	if invariants.Enabled {

@@ -11,7 +11,7 @@ import (
 )
 
 // entry is one event, shared by the ring buffer of its segment and by every watch that receives it.
-// Once it is shared, only prev and charged change.
+// Once it is shared, only prev and slot change.
 type entry struct {
 	rev, sub int64
 	// revisionEvents is the number of events of this revision in the whole key space, or 0 if that
@@ -26,10 +26,7 @@ type entry struct {
 	// prev is the event with its previous value. It is set when a watch with prev_kv first needs
 	// it.
 	prev atomic.Pointer[mvccpb.Event]
-	// earlier is the position of the key's previous event, or zero if that is unknown.
-	earlier position
-	// charged is what the entry counts for in its ring buffer. That segment's lock guards it.
-	charged int
+	slot slot
 }
 
 // entryOverhead is the approximate memory of an event without its key and value.

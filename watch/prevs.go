@@ -46,20 +46,20 @@ func (r *prevReader) complete(e *entry, maxBytes int) (*entry, error) {
 	if r.copied > maxBytes {
 		return nil, errPrevsTooLarge
 	}
-	c := &entry{rev: e.rev, sub: e.sub, key: e.key, earlier: e.earlier}
-	c.kv.Key, c.kv.Value, c.kv.Lease = e.kv.Key, e.kv.Value, e.kv.Lease
-	c.kv.CreateRevision, c.kv.ModRevision, c.kv.Version = e.kv.CreateRevision, e.kv.ModRevision, e.kv.Version
-	c.event.Type, c.event.Kv = e.event.Type, &c.kv
-	s, err := r.load(c)
+	prev, s, err := r.load(e)
 	if err != nil {
 		return nil, err
 	}
-	size := len(c.prev.Load().GetPrevKv().GetValue())
+	size := len(prev.GetValue())
 	if size <= e.size()+sharedPrevBytes {
-		e.setPrev(c.prev.Load().GetPrevKv())
-		s.chargePrev(e, int(r.hub.ringLimit.Load()))
+		r.share(e, prev, s)
 		return e, nil
 	}
+	c := &entry{rev: e.rev, sub: e.sub, key: e.key}
+	c.kv.Key, c.kv.Value, c.kv.Lease = e.kv.Key, e.kv.Value, e.kv.Lease
+	c.kv.CreateRevision, c.kv.ModRevision, c.kv.Version = e.kv.CreateRevision, e.kv.ModRevision, e.kv.Version
+	c.event.Type, c.event.Kv = e.event.Type, &c.kv
+	c.setPrev(prev)
 	if r.copies == nil {
 		r.copies = map[*entry]*entry{}
 	}

@@ -178,22 +178,28 @@ func (r *prevReader) read(e *entry) error {
 	if e.prev.Load() != nil {
 		return nil
 	}
-	s, err := r.load(e)
+	prev, s, err := r.load(e)
 	if err == nil {
-		s.chargePrev(e, int(r.hub.ringLimit.Load()))
+		r.share(e, prev, s)
 	}
 	return err
 }
 
-// load sets an entry's previous value, from the ring buffer or else from the store, and returns the
+// share keeps a previous value with the shared entry e, whose key belongs to s.
+func (r *prevReader) share(e *entry, prev *mvccpb.KeyValue, s *segment) {
+	e.setPrev(prev)
+	s.chargePrev(e, int(r.hub.ringLimit.Load()))
+}
+
+// load returns an entry's previous value, from the ring buffer or else from the store, and the
 // key's segment. As in etcd, a compacted value counts as absent, even if it is still there.
-func (r *prevReader) load(e *entry) (*segment, error) {
+func (r *prevReader) load(e *entry) (*mvccpb.KeyValue, *segment, error) {
 	if r.topology == nil {
 		r.topology, r.snapshots = r.hub.topology.Load(), map[*segment]bounded{}
 	}
 	segs := r.topology.covering(keyspace.Key(e.key))
 	if len(segs) != 1 {
-		return nil, errMoved
+		return nil, nil, errMoved
 	}
 	s := segs[0]
 	sn, open := r.snapshots[s]
@@ -202,34 +208,31 @@ func (r *prevReader) load(e *entry) (*segment, error) {
 			// The key has no local replica to read the previous value from. The event comes from a
 			// local replica that has since been removed, or was read from another member before a
 			// watcher with prev_kv joined the group.
-			return nil, errMoved
+			return nil, nil, errMoved
 		}
 		v := s.contents()
 		have := max(v.have, v.staged)
 		opened, err := r.hub.snapshot(s)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		sn = bounded{opened, have}
 		r.snapshots[s] = sn
 	}
 	if sn.have < e.rev-1 {
-		return nil, errLags
+		return nil, nil, errLags
 	}
 	if e.rev-1 < max(r.hub.compacted.Load(), sn.CompactRevision()) {
-		e.setPrev(nil)
-		return s, nil
+		return nil, s, nil
 	}
 	if earlier := s.previous(e); earlier != nil {
-		e.setPrev(earlier.stored())
-		return s, nil
+		return earlier.stored(), s, nil
 	}
 	prev, err := sn.GetAt(e.key, e.rev-1)
 	if err != nil {
-		return nil, fmt.Errorf("read %s at revision %d: %w", keyspace.Format(e.key), e.rev-1, err)
+		return nil, nil, fmt.Errorf("read %s at revision %d: %w", keyspace.Format(e.key), e.rev-1, err)
 	}
-	e.setPrev(prev)
-	return s, nil
+	return prev, s, nil
 }
 
 // fillPrevs reads the previous values (prev_kv) that the group's watchers need, and returns the

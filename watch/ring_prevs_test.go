@@ -26,6 +26,7 @@ func checkRings(t require.TestingT, h *Hub) {
 	for _, s := range h.topology.Load().segments {
 		bytes := 0
 		for _, e := range s.mu.entries {
+			require.True(t, s.holdsLocked(e))
 			bytes += e.memory()
 		}
 		require.Equal(t, bytes, s.mu.bytes)

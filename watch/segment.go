@@ -2,6 +2,7 @@ package watch
 
 import (
 	"fmt"
+	"slices"
 	"sort"
 	"sync"
 
@@ -30,8 +31,9 @@ type segment struct {
 		entries []*entry
 		bytes   int
 		floor   int64
-		// newest maps the hash of a key to its last event in entries. It is nil until a watch needs
-		// a previous value (see ring_prevs.go).
+		// first is the number of the first entry. newest maps the hash of a key to its last entry,
+		// and is nil until a watch needs a previous value (see ring_prevs.go).
+		first  int64
 		newest map[uint64]*entry
 		// resolved is the revision up to which all events of the span are known. It is the highest
 		// revision that watches may have seen.
@@ -235,17 +237,10 @@ func (s *segment) pass(rev int64) {
 // trimLocked drops the oldest revisions, each as a whole, until the ring buffer is within its
 // limit. The newest revision always stays.
 func (s *segment) trimLocked(limit int) {
-	n := len(s.mu.entries)
-	drop := 0
-	for s.mu.bytes > limit && drop < n && s.mu.entries[drop].rev < s.mu.entries[n-1].rev {
-		for s.mu.floor = s.mu.entries[drop].rev; s.mu.entries[drop].rev == s.mu.floor; drop++ {
-			s.mu.bytes -= s.mu.entries[drop].charged
-		}
+	for es := s.mu.entries; s.mu.bytes > limit && len(es) > 0 && es[0].rev < es[len(es)-1].rev; es = s.mu.entries {
+		s.mu.floor = es[0].rev
+		s.dropLocked(slices.IndexFunc(es, func(e *entry) bool { return e.rev > s.mu.floor }))
 	}
-	s.forgetLocked(s.mu.entries[:drop])
-	// Readers share the array, so the dropped entries cannot be cleared. They are freed when append
-	// next reallocates it.
-	s.mu.entries = s.mu.entries[drop:]
 }
 
 // credit raises the segment's resolved revision to rev, and wakes the subscribers if that is

@@ -239,8 +239,7 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 		s.mu.floor = v.floor
 		for _, e := range v.entries {
 			if s.span.Contains(e.key) {
-				s.mu.entries = append(s.mu.entries, e)
-				s.chargeLocked(e)
+				s.addLocked(e)
 			}
 		}
 	}
