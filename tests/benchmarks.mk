@@ -42,6 +42,10 @@ bench-direct: build ## Measure CPU per request with 3, 6 and 9 members, for stoc
 bench-kubernetes: build ## Measure how many simulated Kubernetes nodes kvd and etcd sustain, and their CPU use (10 minutes).
 	cd tests/bench && go run -buildvcs=false . -systems etcd,kvd -cells kubernetes -members 3 -shards 1 -warmup 3 -seconds 20 -pairs 3 $(ARGS)
 
+.PHONY: bench-corners
+bench-corners: build ## Time single operations of every kind next to etcd, through gRPC, JSON and kvctl (15 minutes).
+	cd tests/bench && go run -buildvcs=false . -systems etcd,kvd -cells corners -members 3 -shards 1 -pairs 3 $(ARGS)
+
 .PHONY: bench-snapshot
 bench-snapshot: build ## Benchmark snapshot save and restore against etcd, e.g. ARGS='-snapshot-keys 100000 -pairs 3'.
 	cd tests/bench && go run -buildvcs=false . -cells snapshot -members 1 -shards 1,8 -seconds 5 $(ARGS)

@@ -56,8 +56,11 @@
 //     replaces a member, saves, restores and compacts. The systems run one after the other, once.
 //     A step that does not fit on the disk is skipped. The cell fails if a request to kvd fails, an
 //     object or a watch event is missing, or a shard is not split.
-//   - steady: the rate of Kubernetes-like writes at the end of a long run with compactions, on
-//     shards of a realistic size (steady.go). The systems run one after the other, once.
+//   - steady: the rate of Kubernetes-like writes at the end of a long run with watches and
+//     compactions, on shards of a realistic size (steady.go). The systems run one after the other,
+//     once.
+//   - corners: the time and CPU time of single operations through gRPC, the JSON gateway and the
+//     command line, on a small store, on many keys and on large values (corners_ops.go).
 //
 // # Scale-out
 //

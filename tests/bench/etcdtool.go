@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // toolCommands lists the command lines with which etcd's own benchmark tool (tools/benchmark) is
@@ -35,29 +36,35 @@ func scaleTotal(args string, share float64) string {
 	})
 }
 
-var toolRate = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
+var toolRate = regexp.MustCompile(`(?s)Total:\s+([0-9.]+) secs.*?Requests/sec:\s+([0-9.]+)`)
 
-// parseToolOutput extracts the requests per second from the output of etcd's benchmark tool. The
-// txn-mixed command reports reads and writes separately, so their rates are added. For the watch
-// command, it returns the events per second.
-func parseToolOutput(out string) (rate float64, err error) {
+// toolSample is the result of one command. cpu is the members' CPU time for all operations.
+type toolSample struct {
+	rate, operations float64
+	cpu              time.Duration
+}
+
+// parseToolOutput extracts the rate and number of requests from the output of etcd's benchmark
+// tool. The txn-mixed command reports reads and writes separately, so they are added. For the watch
+// command, it counts the events.
+func parseToolOutput(out string) (s toolSample, err error) {
 	if _, errs, failed := strings.Cut(out, "Error distribution:"); failed {
-		return 0, fmt.Errorf("requests have failed: %.500s", strings.TrimSpace(errs))
+		return s, fmt.Errorf("requests have failed: %.500s", strings.TrimSpace(errs))
 	}
 	if _, events, ok := strings.Cut(out, "Watch events summary:"); ok {
 		out = events
 	}
 	for _, match := range toolRate.FindAllStringSubmatch(out, -1) {
-		part, err := strconv.ParseFloat(match[1], 64)
-		if err != nil {
-			return 0, err
+		var seconds, rate float64
+		if _, err := fmt.Sscan(match[1]+" "+match[2], &seconds, &rate); err != nil {
+			return s, err
 		}
-		rate += part
+		s.rate, s.operations = s.rate+rate, s.operations+rate*seconds
 	}
-	if rate == 0 {
-		return 0, errors.New("the tool has reported no rate")
+	if s.operations == 0 {
+		return s, errors.New("the tool has reported no rate")
 	}
-	return rate, nil
+	return s, nil
 }
 
 // measureEtcdTool runs each of toolCommands against every system, through all members.
@@ -72,19 +79,33 @@ func measureEtcdTool(ctx context.Context, o *options, r *report, members int) er
 	defer closeAll(systems)
 	for _, c := range toolCommands {
 		c.args = scaleTotal(c.args, o.toolShare)
-		columns := []column[float64]{{c.name + ", per second", func(rate float64) float64 { return rate }, true}}
-		rates, err := sampleRounds(ctx, o, systems, columns, func(_ int, s *system) (float64, error) {
-			args := append([]string{"--endpoints=" + strings.Join(s.cluster.Endpoints(), ",")}, strings.Fields(c.args)...)
-			out, err := exec.CommandContext(ctx, o.etcdTool, args...).CombinedOutput()
-			if err != nil {
-				return 0, fmt.Errorf("benchmark %s: %w: %s", c.args, err, out[max(len(out)-500, 0):])
-			}
-			return parseToolOutput(string(out))
-		})
+		columns := []column[toolSample]{
+			{c.name + ", per second", func(s toolSample) float64 { return s.rate }, true},
+			{c.name + ", CPU, µs", func(s toolSample) float64 { return float64(s.cpu.Microseconds()) / s.operations }, true},
+		}
+		rates, err := sampleRounds(ctx, o, systems, columns, func(_ int, s *system) (toolSample, error) { return s.runTool(ctx, o, c.args) })
 		if err != nil {
 			return err
 		}
 		addTable(r, fmt.Sprintf("`benchmark %s`, %d members, medians of %d:", c.args, members, len(rates[0])), systems, rates, columns)
 	}
 	return nil
+}
+
+func (s *system) runTool(ctx context.Context, o *options, command string) (sample toolSample, err error) {
+	before, err := s.cpuTime()
+	if err != nil {
+		return sample, err
+	}
+	args := append([]string{"--endpoints=" + strings.Join(s.cluster.Endpoints(), ",")}, strings.Fields(command)...)
+	out, err := exec.CommandContext(ctx, o.etcdTool, args...).CombinedOutput()
+	if err != nil {
+		return sample, fmt.Errorf("benchmark %s: %w: %s", command, err, out[max(len(out)-500, 0):])
+	}
+	if sample, err = parseToolOutput(string(out)); err != nil {
+		return sample, err
+	}
+	after, err := s.cpuTime()
+	sample.cpu = after - before
+	return sample, err
 }

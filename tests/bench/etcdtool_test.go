@@ -3,15 +3,21 @@ package main
 import "testing"
 
 func TestRequestRateIsParsedFromEtcdBenchmarkOutput(t *testing.T) {
-	for out, want := range map[string]float64{
-		"Summary:\n  Requests/sec:\t1200.5\n":                                                   1200.5,
-		"Requests/sec:\t100\nRequests/sec:\t50\n":                                               150,
-		"Requests/sec:\t100\nError distribution:\n  [3]\ttimed out\n":                           0,
-		"Watch creation summary:\nRequests/sec:\t9\nWatch events summary:\nRequests/sec:\t50\n": 50,
-		"Usage:": 0,
+	summary := func(seconds, rate string) string {
+		return "Summary:\n  Total:\t" + seconds + " secs.\n  Slowest:\t0.1 secs.\n  Requests/sec:\t" + rate + "\n"
+	}
+	for _, row := range []struct {
+		out  string
+		want toolSample
+	}{
+		{summary("2.0", "1200.5"), toolSample{rate: 1200.5, operations: 2401}},
+		{summary("1", "100") + summary("2", "50"), toolSample{rate: 150, operations: 200}},
+		{summary("1", "100") + "Error distribution:\n  [3]\ttimed out\n", toolSample{}},
+		{"Watch creation summary:\n" + summary("1", "9") + "Watch events summary:\n" + summary("3", "50"), toolSample{rate: 50, operations: 150}},
+		{"Usage:", toolSample{}},
 	} {
-		if got, err := parseToolOutput(out); got != want || (err != nil) != (want == 0) {
-			t.Errorf("%q: got %v and error %v, want %v", out, got, err, want)
+		if got, err := parseToolOutput(row.out); got != row.want || (err != nil) != (row.want.rate == 0) {
+			t.Errorf("%q: got %v and error %v, want %v", row.out, got, err, row.want)
 		}
 	}
 }

@@ -58,20 +58,22 @@ func connectAPIServers(s *system) (all []*apiServer, closeAll func(), err error)
 }
 
 // follow opens a watch on each kind of Kubernetes object and consumes the events until ctx ends. It
-// calls failed if a watch ends earlier.
-func (a *apiServer) follow(ctx context.Context, wg *sync.WaitGroup, failed func(error)) error {
+// calls failed if a watch ends earlier. Each group of nodes in objects gets its own watches.
+func (a *apiServer) follow(ctx context.Context, objects *world, wg *sync.WaitGroup, failed func(error)) error {
 	for k := range kinds {
 		stream, err := openStream(ctx, a.conns[k])
 		if err != nil {
 			return err
 		}
-		if err := stream.SendMsg(kindWatchFrame(&kinds[k])); err != nil {
-			return fmt.Errorf("creating a watch: %w", err)
-		}
 		w := &kindWatch{stream: stream}
 		a.watches[k] = w
-		if err := w.created(); err != nil {
-			return err
+		for _, prefix := range objects.prefixes() {
+			if err := stream.SendMsg(kindWatchFrame(prefix, &kinds[k])); err != nil {
+				return fmt.Errorf("creating a watch: %w", err)
+			}
+			if err := w.created(); err != nil {
+				return err
+			}
 		}
 		wg.Go(func() {
 			if err := w.receive(); ctx.Err() == nil {
@@ -127,12 +129,12 @@ func (a *apiServer) caughtUp(ctx context.Context, revision int64, writes *[len(k
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for k, w := range a.watches {
-		for w.seen.Load() < revision {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return fmt.Errorf("the watch over %s has come to revision %d of %d", kinds[k].prefix, w.seen.Load(), revision)
-			}
+		// If a stream has several watches, one of them can reach the revision before the others.
+		for ctx.Err() == nil && (w.seen.Load() < revision || w.events.Load() < writes[k].Load()) {
+			<-tick.C
+		}
+		if w.seen.Load() < revision {
+			return fmt.Errorf("the watch over %s has come to revision %d of %d", kinds[k].prefix, w.seen.Load(), revision)
 		}
 		if seen, want := w.events.Load(), writes[k].Load(); seen != want {
 			return fmt.Errorf("%w: the watch over %s has shown %d events of %d writes", errWrong, kinds[k].prefix, seen, want)
@@ -219,8 +221,8 @@ func pageFrame(key, end []byte, revision int64) *frame {
 
 // kindWatchFrame encodes an API server's WatchRequest, with progress notifications and previous
 // values enabled.
-func kindWatchFrame(k *kind) *frame {
-	create, _, _ := rangeFrame([]byte(k.prefix), k.end())
+func kindWatchFrame(prefix string, k *kind) *frame {
+	create, _, _ := rangeFrame([]byte(prefix+k.prefix), append([]byte(prefix), k.end()...))
 	create.bytes = appendInt(create.bytes, 4, 1) // progress_notify
 	create.bytes = appendInt(create.bytes, 6, 1) // prev_kv
 	return &frame{bytes: protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), create.bytes)}

@@ -17,7 +17,7 @@ func TestSimulatedAPIServerEncodesValidEtcdRequests(t *testing.T) {
 		t.Errorf("the request for a page is %v", &list)
 	}
 	var watch etcdserverpb.WatchRequest
-	if err := proto.Unmarshal(kindWatchFrame(&kinds[stateKind]).bytes, &watch); err != nil {
+	if err := proto.Unmarshal(kindWatchFrame("", &kinds[stateKind]).bytes, &watch); err != nil {
 		t.Fatal(err)
 	}
 	if c := watch.GetCreateRequest(); string(c.GetKey()) != "/registry/minions/" ||

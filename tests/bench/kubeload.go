@@ -92,7 +92,7 @@ func runKubernetes(ctx context.Context, s *system, w *world, cfg loadConfig, who
 	defer watches.Wait()
 	defer endWatches()
 	for _, a := range apis {
-		if err := a.follow(watching, &watches, stop); err != nil {
+		if err := a.follow(watching, w, &watches, stop); err != nil {
 			return out, err
 		}
 	}
@@ -257,6 +257,9 @@ func (r *kubeRun) write(ctx context.Context, a *apiServer, k, node, i int, op fu
 	revision, err := write(ctx, a.kv[k], key, r.world.known(k, node, i), op(key))
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", key, err)
+	}
+	if revision == 0 {
+		return nil
 	}
 	r.writes[k].Add(1)
 	for last := r.last.Load(); last < revision && !r.last.CompareAndSwap(last, revision); last = r.last.Load() {

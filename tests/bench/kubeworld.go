@@ -79,6 +79,17 @@ func (w *world) key(k, node, i int) []byte {
 	return append([]byte(shardPrefix(node/w.nodesPerShard)), kinds[k].key(node, i)...)
 }
 
+// prefixes returns the prefixes of the groups of nodes.
+func (w *world) prefixes() (all []string) {
+	if w.nodesPerShard == 0 {
+		return []string{""}
+	}
+	for group := 0; group*w.nodesPerShard < w.nodes; group++ {
+		all = append(all, shardPrefix(group))
+	}
+	return all
+}
+
 // value returns a random value for an object of kind k.
 func (w *world) value(k int) []byte {
 	v := w.values[k][rand.IntN(len(w.values[k]))]
@@ -167,7 +178,8 @@ func getOp(key []byte) *etcdserverpb.RequestOp {
 }
 
 // write changes an object by compare-and-swap, as API servers do. If the object's revision differs
-// from *known, it updates *known and retries. It returns the revision of the change.
+// from *known, it updates *known and retries. It returns the revision of the change, or 0 if
+// the object to delete was already gone.
 func write(ctx context.Context, kv etcdserverpb.KVClient, key []byte, known *int64, op *etcdserverpb.RequestOp) (int64, error) {
 	for {
 		resp, err := kv.Txn(ctx, &etcdserverpb.TxnRequest{
@@ -191,6 +203,9 @@ func write(ctx context.Context, kv etcdserverpb.KVClient, key []byte, known *int
 			}
 		}
 		atomic.StoreInt64(known, now)
+		if resp.Succeeded && op.GetRequestPut() == nil && resp.Responses[0].GetResponseDeleteRange().GetDeleted() == 0 {
+			return 0, nil
+		}
 		if resp.Succeeded {
 			return resp.Header.Revision, nil
 		}

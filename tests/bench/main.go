@@ -49,6 +49,7 @@ type options struct {
 	large            largeOptions
 	overload         overloadOptions
 	steady           steadyOptions
+	corners          cornerOptions
 	quota            int64 // of each member, in bytes
 	markdown         string
 	profileDir       string
@@ -85,6 +86,7 @@ var (
 		{"overload", measureOverload},
 		{"large", measureLarge},
 		{"steady", measureSteady},
+		{"corners", measureCorners},
 	}
 )
 
@@ -174,6 +176,7 @@ func parseOptions(args []string) (*options, error) {
 	o.conditions.addFlags(fs)
 	o.overload.addFlags(fs)
 	o.steady.addFlags(fs)
+	o.corners.addFlags(fs)
 	fs.StringVar(&o.etcdTool, "etcd-tool", "", "`binary` of etcd's tools/benchmark, as etcdctl's")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
 	fs.Float64Var(&o.toolShare, "etcd-tool-share", 1, "`fraction` of the requests that each command of the etcd-tool cell sends")
@@ -371,7 +374,7 @@ func (o *options) prepare(ctx context.Context) error {
 		name, directory string
 		wanted          bool
 	}
-	snapshots := slices.ContainsFunc(o.ops, func(op string) bool { return op == "snapshot" || op == "save" || op == "large" })
+	snapshots := slices.ContainsFunc(o.ops, func(op string) bool { return slices.Contains([]string{"snapshot", "save", "large", "corners"}, op) })
 	for _, p := range []program{
 		{&o.etcd, "etcd", "server/v3", slices.Contains(o.systems, kindEtcd)},
 		{&o.etcdctl, "etcdctl", "etcdctl/v3", snapshots},

@@ -76,12 +76,16 @@ func (all *results) part(name string) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("%s has a marker for the unknown table %q", pageFile, name)
 	}
-	var b strings.Builder
-	if t.bothShardCounts {
-		fmt.Fprintf(&b, "| %s | etcd | 1 shard | Ratio | 8 shards | Ratio |\n|---|--:|--:|--:|--:|--:|\n", t.heading)
-	} else {
-		fmt.Fprintf(&b, "| %s | etcd | kvd | Ratio |\n|---|--:|--:|--:|\n", t.heading)
+	cpuHeading := ""
+	if higherIsBetter(t.rows[0].figure) {
+		cpuHeading = " CPU (µs) |"
 	}
+	header := fmt.Sprintf("| %s | etcd |%s kvd | Ratio |%[2]s", t.heading, cpuHeading)
+	if t.bothShardCounts {
+		header = fmt.Sprintf("| %s | etcd |%s 1 shard | Ratio |%[2]s 8 shards | Ratio |%[2]s", t.heading, cpuHeading)
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\n|---|%s\n", header, strings.Repeat("--:|", strings.Count(header, "|")-2))
 	for _, r := range t.rows {
 		names := []string{r.figure}
 		if t.bothShardCounts {
@@ -92,14 +96,29 @@ func (all *results) part(name string) (string, error) {
 			if err != nil {
 				return "", err
 			}
+			etcdCPU, kvdCPU := all.cpuCells(r.group, name)
 			if i == 0 {
-				fmt.Fprintf(&b, "| %s | %s |", r.label, formatValue(f.Etcd))
+				fmt.Fprintf(&b, "| %s | %s |%s", r.label, formatValue(f.Etcd), etcdCPU)
 			}
-			fmt.Fprintf(&b, " %s | %s |", formatValue(f.Kvd), formatRatio(f))
+			fmt.Fprintf(&b, " %s | %s |%s", formatValue(f.Kvd), formatRatio(f), kvdCPU)
 		}
 		b.WriteString("\n")
 	}
 	return b.String(), nil
+}
+
+// cpuCells returns the table cells with the members' CPU time per operation, if the named figure is
+// a throughput.
+func (all *results) cpuCells(group, name string) (etcd, kvd string) {
+	operation, isThroughput := strings.CutSuffix(name, "per second")
+	if !isThroughput {
+		return "", ""
+	}
+	f, saved := all.Groups[group].Figures[operation+"CPU, µs"]
+	if !saved {
+		return " not run |", " not run |"
+	}
+	return " " + formatValue(f.Etcd) + " |", " " + formatValue(f.Kvd) + " |"
 }
 
 func (all *results) figure(group, name string) (figure, error) {

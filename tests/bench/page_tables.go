@@ -73,8 +73,6 @@ var pageTables = map[string]pageTable{
 		{"Eight puts, spread", "shards", "kvd/8 spread: txn-far8" + throughput},
 	}},
 	"resources": {"Resource", false, []row{
-		{"CPU per put (µs)", "requests", "kvd/8: put, 100 clients, CPU, µs"},
-		{"CPU per get (µs)", "requests", "kvd/8: get, 100 clients, CPU, µs"},
 		{"Memory (MiB)", "shards", "kvd/8: memory, MiB"},
 		{"Memory, 64 shards (MiB)", "shards", "kvd/64: memory, MiB"},
 		{"Cores per 1,000 Kubernetes nodes", "kubernetes", "kvd/1: cores for 1,000 nodes"},

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -18,9 +19,6 @@ import (
 // profile and then a heap profile of each member. For kvd's puts, it also prints the CPU time of
 // each serial [stage] of the request path.
 func profileCell(ctx context.Context, o *options, systems []*system, c cell) error {
-	if err := os.MkdirAll(o.profileDir, 0o755); err != nil {
-		return fmt.Errorf("making the directory of the profiles: %w", err)
-	}
 	for _, s := range systems {
 		if s.kind == kindEmpty {
 			continue
@@ -32,25 +30,15 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 		if err != nil {
 			return err
 		}
-		var wg sync.WaitGroup
-		errs := make([]error, len(s.cluster.Members))
-		files := make([]string, len(s.cluster.Members))
-		seconds := max(1, int(o.load.duration.Seconds()))
+		wait := func() ([]string, error) { return nil, nil }
 		begin := func() error {
-			for i, m := range s.cluster.Members {
-				file := fmt.Sprintf("%s-%d-%d-%dm-%s-%s.pb.gz", strings.ReplaceAll(c.name(), " ", "-"),
-					c.clients, c.conns, c.members, strings.NewReplacer("/", "-", " ", "-").Replace(s.name), m.Name)
-				files[i] = filepath.Join(o.profileDir, file)
-				wg.Go(func() {
-					errs[i] = errors.Join(fetchProfile(ctx, m, fmt.Sprint("profile?seconds=", seconds), files[i]),
-						fetchProfile(ctx, m, "heap", strings.TrimSuffix(files[i], ".pb.gz")+"-heap.pb.gz"))
-				})
-			}
+			name := fmt.Sprintf("%s-%d-%d-%dm", c.name(), c.clients, c.conns, c.members)
+			wait = s.startProfiles(ctx, o.profileDir, name, o.load.duration)
 			return nil
 		}
 		res, err := runLoad(ctx, endpoints, s, c, o.load, begin, func() error { return nil })
-		wg.Wait()
-		if err := errors.Join(append(errs, err, s.freeze())...); err != nil {
+		files, profileErr := wait()
+		if err := errors.Join(profileErr, err, s.freeze()); err != nil {
 			return fmt.Errorf("profile of %s: %w", s.name, err)
 		}
 		if s.kind == kindKvd && c.op == "put" && !c.memory {
@@ -60,6 +48,26 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 		}
 	}
 	return nil
+}
+
+// startProfiles takes a CPU profile and then a heap profile of each member. wait returns the files
+// of the CPU profiles.
+func (s *system) startProfiles(ctx context.Context, dir, name string, length time.Duration) (wait func() ([]string, error)) {
+	var wg sync.WaitGroup
+	errs, files := make([]error, s.members()), make([]string, s.members())
+	for i, m := range s.cluster.Members {
+		base := filepath.Join(dir, strings.NewReplacer("/", "-", " ", "-").Replace(name+"-"+s.name+"-"+m.Name))
+		files[i] = base + ".pb.gz"
+		wg.Go(func() {
+			errs[i] = errors.Join(os.MkdirAll(dir, 0o755),
+				fetchProfile(ctx, m, fmt.Sprint("profile?seconds=", max(1, int(length.Seconds()))), files[i]),
+				fetchProfile(ctx, m, "heap", base+"-heap.pb.gz"))
+		})
+	}
+	return func() ([]string, error) {
+		wg.Wait()
+		return files, errors.Join(errs...)
+	}
 }
 
 func fetchProfile(ctx context.Context, m *cluster.Member, page, path string) error {

@@ -65,13 +65,21 @@ func (s *system) settle(ctx context.Context) error {
 	return nil
 }
 
-func (s *system) usage() (u usage, err error) {
+// cpuTime returns the CPU time of all members.
+func (s *system) cpuTime() (sum time.Duration, err error) {
 	for _, pid := range s.cluster.Pids() {
 		cpu, err := cpuClock(pid)
 		if err != nil {
-			return u, err
+			return 0, err
 		}
-		u.cpu += cpu
+		sum += cpu
+	}
+	return sum, nil
+}
+
+func (s *system) usage() (u usage, err error) {
+	if u.cpu, err = s.cpuTime(); err != nil {
+		return u, err
 	}
 	u.disk, err = s.disk()
 	return u, err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -32,6 +33,7 @@ type steadyOptions struct {
 	duration   time.Duration
 	shardBytes int64
 	shards     []int
+	history    uint
 }
 
 func (o *steadyOptions) addFlags(fs *flag.FlagSet) {
@@ -50,6 +52,7 @@ func (o *steadyOptions) addFlags(fs *flag.FlagSet) {
 		o.shardBytes = int64(n)
 		return nil
 	})
+	fs.UintVar(&o.history, "steady-history", 0, "kvd's setting history-seconds in the steady cell; 0 collects compacted versions at once, as etcd does")
 	fs.Func("steady-shards", "`numbers` of shards in the steady cell (default 1,32)", func(text string) (err error) {
 		o.shards, err = numbers("steady-shards", text)
 		return err
@@ -75,6 +78,7 @@ type steadySample struct {
 	firstRate, rate float64 // writes per second
 	cpuPerWrite     time.Duration
 	p99             time.Duration // of lease renewals
+	watchLag        time.Duration // from the last write until all watches have it
 	rss, disk       int64
 	foreign         float64
 	failed          int64
@@ -82,9 +86,10 @@ type steadySample struct {
 
 var steadyColumns = []column[steadySample]{
 	{"writes/s", func(s steadySample) float64 { return s.rate }, true},
-	{"writes/s in the first fifth", func(s steadySample) float64 { return s.firstRate }, false},
 	{"CPU us/write", func(s steadySample) float64 { return float64(s.cpuPerWrite) / float64(time.Microsecond) }, true},
+	{"writes/s in the first fifth", func(s steadySample) float64 { return s.firstRate }, true},
 	{"renewals p99, ms", func(s steadySample) float64 { return milliseconds(s.p99) }, true},
+	{"watch lag at the end, ms", func(s steadySample) float64 { return milliseconds(s.watchLag) }, false},
 	{"RSS, MiB", func(s steadySample) float64 { return float64(s.rss) / (1 << 20) }, true},
 	{"disk, MB", func(s steadySample) float64 { return float64(s.disk) / 1e6 }, false},
 	{"failed requests", func(s steadySample) float64 { return float64(s.failed) }, false},
@@ -97,6 +102,7 @@ var steadyColumns = []column[steadySample]{
 //
 // The writes have the proportions of [measureKubernetes], and each shard has objects of every kind.
 // With Kubernetes' own keys, nearly all writes would go to the one or two shards with the leases.
+// Each API server watches all objects with their previous values, and must receive every write.
 func measureSteady(ctx context.Context, o *options, r *report, members int) error {
 	for _, shards := range o.steady.shards {
 		sized := *o
@@ -135,7 +141,7 @@ func measureSteady(ctx context.Context, o *options, r *report, members int) erro
 				return err
 			}
 		}
-		title := fmt.Sprintf("Kubernetes-like writes by %d clients to %d members with %d x %s of objects, in the last %v of %v. "+
+		title := fmt.Sprintf("Kubernetes-like writes and watches by %d clients on %d members with %d x %s of objects, in the last %v of %v. "+
 			"CPU, memory and disk space are the sums over the members:", apiServers*inFlight, members, shards,
 			humanize.Bytes(uint64(o.steady.shardBytes)), o.steady.duration/steadyParts, o.steady.duration)
 		addTable(r, title, systems, took, steadyColumns)
@@ -146,8 +152,8 @@ func measureSteady(ctx context.Context, o *options, r *report, members int) erro
 // runSteady fills the store with the objects of the given number of shards, and measures it.
 func (s *system) runSteady(ctx context.Context, o *options, shards int) (out steadySample, err error) {
 	if s.kind == kindKvd {
-		for _, setting := range []string{"split-by-size", "split-by-load"} {
-			if _, err := s.kvctl(ctx, o, "cluster", "settings", "set", setting, "off"); err != nil {
+		for setting, value := range map[string]string{"split-by-size": "off", "split-by-load": "off", "history-seconds": fmt.Sprint(o.steady.history)} {
+			if _, err := s.kvctl(ctx, o, "cluster", "settings", "set", setting, value); err != nil {
 				return out, err
 			}
 		}
@@ -163,23 +169,33 @@ func (s *system) runSteady(ctx context.Context, o *options, shards int) (out ste
 	}
 	defer closeAll()
 
+	running, stop := context.WithCancelCause(ctx)
+	var background, writers sync.WaitGroup
+	defer background.Wait()
+	defer writers.Wait()
+	defer stop(nil)
+	for _, a := range apis {
+		if err := a.follow(running, w, &background, stop); err != nil {
+			return out, err
+		}
+	}
 	start, part := time.Now(), o.steady.duration/steadyParts
 	end := start.Add(o.steady.duration)
 	r := &steadyRun{kubeRun: kubeRun{world: w, nodes: w.nodes, apis: apis, win: window{end.Add(-part), end}, lateMost: math.MaxInt64}}
-	running, stop := context.WithCancel(ctx)
-	var load sync.WaitGroup
-	defer load.Wait()
-	defer stop()
 	for i := range apiServers * inFlight {
-		load.Go(func() { r.writeObjects(running, apis[i%apiServers]) })
+		writers.Go(func() { r.writeObjects(running, apis[i%apiServers]) })
 	}
-	load.Go(func() { r.compactEvery(running, o.steady.duration/steadyCompactions) })
+	background.Go(func() { r.compactEvery(running, o.steady.duration/steadyCompactions) })
 
+	profiled := func() ([]string, error) { return nil, nil }
 	for n := range steadyParts {
+		if n == steadyParts-1 && o.profileDir != "" {
+			profiled = s.startProfiles(running, o.profileDir, "steady", part)
+		}
 		before, after, writes := meter{sys: s}, meter{sys: s}, -r.written()
 		began := time.Now()
-		if err := atEdges(ctx, window{began, start.Add(time.Duration(n+1) * part)}, before.read, after.read); err != nil {
-			return out, err
+		if err := atEdges(running, window{began, start.Add(time.Duration(n+1) * part)}, before.read, after.read); err != nil {
+			return out, cmp.Or(context.Cause(running), err)
 		}
 		if writes += r.written(); writes == 0 {
 			return out, errors.Join(fmt.Errorf("no write succeeded in part %d of %d", n+1, steadyParts), r.firstError())
@@ -194,10 +210,15 @@ func (s *system) runSteady(ctx context.Context, o *options, shards int) (out ste
 	if out.rss, err = s.cluster.RSS(); err != nil {
 		return out, err
 	}
-	stop()
-	load.Wait()
+	writers.Wait()
+	if _, err := profiled(); err != nil {
+		return out, err
+	}
 	if out.failed = r.failed.Load(); out.failed > 0 {
+		// A failed write may have been applied, so the number of events is unknown.
 		fmt.Printf("%s: %d requests failed, the first with: %v\n", s.name, out.failed, r.firstError())
+	} else if out.watchLag, err = r.awaitWatches(running); err != nil {
+		return out, cmp.Or(context.Cause(running), err)
 	}
 	out.p99 = r.mu.renewals.quantile(0.99)
 	out.disk, err = s.disk()
@@ -211,10 +232,21 @@ type steadyRun struct {
 	first  atomic.Pointer[error]
 }
 
-// writeObjects writes the objects of random nodes, one after the other, until ctx ends.
+// awaitWatches checks that the watches deliver every write, and returns how long that took.
+func (r *steadyRun) awaitWatches(ctx context.Context) (_ time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	began := time.Now()
+	for _, a := range r.apis {
+		err = errors.Join(err, a.caughtUp(ctx, r.last.Load(), &r.writes))
+	}
+	return time.Since(began), err
+}
+
+// writeObjects writes the objects of random nodes, one after the other, until the run ends.
 func (r *steadyRun) writeObjects(ctx context.Context, a *apiServer) {
 	const renewalsPerChange = int(changeEvery / renewEvery)
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && time.Now().Before(r.win.end) {
 		var err error
 		switch node, began := rand.IntN(r.nodes), time.Now(); rand.IntN(renewalsPerChange + 2) {
 		case 0:
