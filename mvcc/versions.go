@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 
@@ -57,6 +58,7 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 	if err != nil {
 		return err
 	}
+	var held []byte
 	rows := 0
 	for valid := it.First(); valid && err == nil; {
 		if rows++; rows%checkEvery == 0 {
@@ -83,16 +85,27 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 			err = corruptVersion(key, rev)
 			break
 		}
-		if rev >= from || !v.tombstone {
+		all, stepped, oldest := rev >= from, false, false
+		if all && v.creates(rev) && rev > sn.meta.compact {
+			// The revision may have deleted the key before, but not if the key has no older row.
+			// Looking at the next row is much cheaper than the seek in earlierChanges.
+			held = append(append(held[:0], key...), row...)
+			key, row = held[:len(key)], held[len(key):]
+			v, _ = decodeVersion(row, rev)
+			valid, stepped = it.Next(), true
+			oldest = !valid || !isVersionOf(it.Key(), key)
+		}
+		if all || !v.tombstone {
 			writer, _, _ := takeWriter(row)
-			err = sn.visit(key, rev, &v, writer, rev >= from, fn)
+			err = sn.visit(key, rev, &v, writer, all && !oldest, fn)
 		}
 		switch {
-		case err != nil:
+		case err != nil, oldest:
 		case rev <= from:
 			// This version was current at the start of the requested revision range. Skip the key's
 			// older versions.
 			valid = it.NextPrefix()
+		case stepped:
 		default:
 			valid = it.Next()
 		}
@@ -103,6 +116,11 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
+}
+
+func isVersionOf(row, key []byte) bool {
+	rowKey, _, ok := decodeVersionKey(row)
+	return ok && bytes.Equal(rowKey, key)
 }
 
 // visit calls fn with the version v of key at revision rev. One revision can change a key several
