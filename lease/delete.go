@@ -15,9 +15,10 @@ import (
 )
 
 // If a lease has more than maxNamedKeys keys, or more than maxNamedBytes bytes of keys, the
-// transaction that deletes them names key ranges instead of listing each key.
+// transaction that deletes them names key ranges instead of listing each key. That is much cheaper
+// per key, but takes more round trips, and makes writes to other keys in those ranges wait.
 const (
-	maxNamedKeys  = 1024
+	maxNamedKeys  = 128
 	maxNamedBytes = 256 << 10
 )
 
