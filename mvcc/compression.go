@@ -118,7 +118,16 @@ func (p *valueCompression) commit(r *writeRate, now time.Time) {
 	p.plain.Store(p.highRate && p.left > 0.5)
 }
 
-// profile returns the current compression profile for level 0.
+// flushCompression returns the current compression profile for level 0. Medium values in blob files
+// are always compressed, because they would otherwise take more disk space than in tables.
+func (s *Store) flushCompression() *sstable.CompressionProfile {
+	if s.medium.separated.Load() {
+		return valuesOnly
+	}
+	return s.valueCompression.profile()
+}
+
+// profile returns the compression profile that suits the large values.
 func (p *valueCompression) profile() *sstable.CompressionProfile {
 	if p.plain.Load() {
 		return block.NoCompression

@@ -40,8 +40,9 @@
 // (newest_cache.go).
 //
 // Values of a few kilobytes or more are stored in separate files (values.go), which compactions do
-// not rewrite, except after a split or when there are too many files. Under heavy write load,
-// values that compress poorly are stored uncompressed (compression.go).
+// not rewrite, except after a split or when there are too many files. So are values from 512 bytes
+// on, while most of them belong to keys that are rewritten often (rewritten.go). In other stores,
+// large values that compress poorly stay uncompressed under heavy write load (compression.go).
 //
 // The revision index (revision, sub-revision -> key) gives the order of events. Apply writes rows
 // and index entries without reading anything, because effects are complete. repeated_changes.go

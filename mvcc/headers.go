@@ -73,8 +73,8 @@ func (g *generation) findHeaders() error {
 	return diskError("look for header records", it.Close())
 }
 
-// inBlobFile reports whether the current row's value is stored in a blob file, so that fetching it
-// would need an additional read.
+// inBlobFile reports whether the current row has a large value in a blob file, so that fetching it
+// would need an additional read. A medium value does not count, because it has no header record.
 func inBlobFile(it *pebble.Iterator) bool {
 	v := it.LazyValue()
 	return v.Fetcher != nil && v.Len() >= separatedBytes

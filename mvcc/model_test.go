@@ -111,7 +111,7 @@ func (m *machine) Apply(t *rapid.T) {
 			}
 			value := rapid.StringMatching(`[a-z]{0,12}`).Draw(t, "value")
 			if rapid.IntRange(0, 3).Draw(t, "large") == 0 {
-				value = strings.Repeat(value, separatedBytes)
+				value = strings.Repeat(value, rapid.SampledFrom([]int{separatedBytes, separatedBytes / 16}).Draw(t, "size"))
 			}
 			lease := int64(rapid.IntRange(-1, 1).Draw(t, "lease"))
 			b.Put(rev, sub, m.twin.effect(rev, sub, k, value, lease, tombstone))

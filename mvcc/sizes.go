@@ -184,7 +184,7 @@ func (g *generation) measureRows(m *pebble.Metrics, lower, upper []byte) (size i
 	for rows := 0; valid && rows < maxMeasuredRows && small < maxMeasuredBytes; valid = it.Next() {
 		rows++
 		small += int64(len(it.Key()))
-		if value := it.LazyValue(); value.Len() >= separatedBytes {
+		if value := it.LazyValue(); isSeparated(value) {
 			large += int64(value.Len())
 		} else {
 			small += int64(value.Len())

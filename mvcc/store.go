@@ -55,6 +55,7 @@ type Store struct {
 	pins             pinSet
 	openFiles        openFiles
 	valueCompression valueCompression
+	medium           mediumValues
 	rewrites         blobRewrites
 }
 

@@ -231,11 +231,11 @@ func (sn *Snapshot) samplePart(ctx context.Context, p surveyPart, rows, size int
 			deliver()
 			one = Surveyed{Key: append(one.Key[:0], key...)}
 		}
-		// For a large, superseded version, use the row's stored length as its size. That overstates
-		// the size by a few bytes of metadata, but avoids reading the blob file. All other versions
-		// are decoded and measured exactly.
+		// For a superseded version in a blob file, use the row's stored length as its size. That
+		// overstates the size by a few bytes of metadata, but avoids reading the file. All other
+		// versions are decoded and measured exactly.
 		took, tombstone := int64(len(key)-1+value.Len()), false
-		if newest || value.Len() < separatedBytes {
+		if newest || !isSeparated(value) {
 			row, verr := it.ValueAndErr()
 			if err = diskError("read value", verr); err != nil {
 				break

@@ -29,9 +29,9 @@ import (
 // unreferenced values.
 
 const (
-	// separatedBytes is the minimum size of a value that is stored in a blob file instead of in an
-	// sstable. Such a value fills much of a block, so it costs an extra block read even in an
-	// sstable.
+	// separatedBytes is the minimum size of a large value, which is always stored in a blob file.
+	// Such a value fills much of a block, so it costs an extra block read even in an sstable.
+	// Smaller values can be in blob files too (see rewritten.go).
 	separatedBytes = 2 << 10
 	// These constants limit the number of blob files over which the values of neighboring keys may
 	// be spread. The limit is one file per valueFileBytes of the store's total blob size, and at
@@ -66,6 +66,9 @@ var separation = pebble.ValueSeparationPolicy{
 // Nor does a closing store, which no longer knows whether it shares its files.
 func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	policy := separation
+	if s.medium.separated.Load() {
+		policy.MinimumSize = mediumBytes()
+	}
 	policy.MaxBlobReferenceDepth = max(minValueFiles, int(valueBytes/valueFileBytes))
 	if s.rewrites.regrouping.Load() {
 		policy.MaxBlobReferenceDepth = regroupedValueFiles

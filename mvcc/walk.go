@@ -208,7 +208,7 @@ func (w *walker) descend() error {
 		row, found := []byte(nil), int64(0)
 		steps := 0
 		for valid && mod <= w.ceiling() && steps < maxStepsBeforeSeek {
-			if w.headers != nil && inBlobFile(w.it) {
+			if isSeparated(w.it.LazyValue()) {
 				// This version's value is in a blob file, and the key may have a newer version.
 				// Seeking straight to the newest visible version is cheaper than reading this
 				// value, so stop stepping through the versions.

@@ -28,6 +28,7 @@ type command struct {
 var commands = []command{
 	{"bystanders", "the effect of stalled transactions on other requests", bystanders},
 	{"capacity", "a store that outgrows every member, loses a disk and is restored", capacity},
+	{"churn", "CPU time, disk space and memory of one store under the writes of Kubernetes", churn},
 	{"failures", "how long each kind of request fails after a member has failed, next to etcd", failures},
 	{"leases", "many leases that expire at once", leases},
 	{"manyshards", "start-up time, resource use and failover with 1,000 shards", manyShards},
