@@ -56,7 +56,7 @@ func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, r
 	err := r.Range(ctx, span, o, func(kv *mvccpb.KeyValue) bool {
 		total++
 		if Matches(req, kv) {
-			resp.Kvs = append(resp.Kvs, userKV(kv))
+			resp.Kvs = prune(req, append(resp.Kvs, userKV(kv)))
 			refused = reading.Add(len(kv.Key), len(kv.Value))
 		} else {
 			refused = reading.Skip(len(kv.Key), len(kv.Value))
@@ -78,6 +78,18 @@ func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, r
 	resp.Count = total
 	Arrange(req, resp)
 	return resp, nil
+}
+
+// prune drops the keys that can no longer be within the request's limit, once they are the majority.
+// A scan thus never holds or sorts the whole range. One more key stays, so that Arrange sets More.
+func prune(req *pb.RangeRequest, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue {
+	if req.Limit <= 0 || int64(len(kvs))/2 <= req.Limit {
+		return kvs
+	}
+	if order := valueOrder(req); order != nil {
+		slices.SortStableFunc(kvs, order)
+	}
+	return kvs[:req.Limit+1]
 }
 
 // scanLimit returns how many keys a scan must read: the limit plus one, to detect whether there are
