@@ -104,8 +104,8 @@ type Config struct {
 	Logger   *zap.Logger
 
 	// RingBytes limits the memory of all ring buffers together, counting keys, values, previous
-	// values and a fixed overhead per event. Default 64 MiB. Watches that catch up on several shards
-	// may use half as much again to read ahead.
+	// values and a fixed overhead per event. Default 64 MiB. Watches that catch up on several
+	// shards may use half as much again to read ahead.
 	RingBytes int
 	// StreamBytes limits the send queue of one stream. Beyond it, the stream's watches stall and
 	// later catch up from disk. Default 4 MiB.

@@ -159,7 +159,7 @@ func changeKey(t *rapid.T, live map[string]mvcc.Effect, name string, rev, sub in
 	return effects
 }
 
-// comparePrevs reads the previous values that the ring buffer lacks, and compares them with the store.
+// comparePrevs reads the previous values that the ring buffer lacks, and checks them in the store.
 func comparePrevs(t *rapid.T, h *Hub, store *mvcc.Store) {
 	reader, sn := prevReader{hub: h}, store.NewSnapshot()
 	defer reader.close()

@@ -80,8 +80,8 @@ func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, r
 	return resp, nil
 }
 
-// prune drops the keys that can no longer be within the request's limit, once they are the majority.
-// A scan thus never holds or sorts the whole range. One more key stays, so that Arrange sets More.
+// prune drops the keys that can no longer be within the request's limit, once they are the
+// majority, so that the whole range is never sorted. One more key stays, and lets Arrange set More.
 func prune(req *pb.RangeRequest, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue {
 	if req.Limit <= 0 || int64(len(kvs))/2 <= req.Limit {
 		return kvs
