@@ -109,6 +109,7 @@ func TestPreviousValuesMatchStore(t *testing.T) {
 		live := map[string]mvcc.Effect{}
 		for rev := int64(2); rev < 60; rev++ {
 			batch := store.NewBatch()
+			defer batch.Close() // rapid can end the run at any draw, and an open batch would block store.Close
 			var events []shard.Event
 			for _, key := range rapid.SliceOfNDistinct(rapid.StringMatching("[a-d]"), 1, 3, rapid.ID).Draw(rt, "keys") {
 				for _, e := range changeKey(rt, live, key, rev, int64(len(events))) {
