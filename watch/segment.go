@@ -2,6 +2,7 @@ package watch
 
 import (
 	"fmt"
+	"slices"
 	"sort"
 	"sync"
 
@@ -30,6 +31,10 @@ type segment struct {
 		entries []*entry
 		bytes   int
 		floor   int64
+		// first is the number of the first entry. newest maps the hash of a key to its last entry,
+		// and is nil until a watch needs a previous value (see ring_prevs.go).
+		first  int64
+		newest map[uint64]*entry
 		// resolved is the revision up to which all events of the span are known. It is the highest
 		// revision that watches may have seen.
 		resolved int64
@@ -160,8 +165,7 @@ func (s *segment) append(entries []*entry, limit int) error {
 				keyspace.Format(e.key), e.rev, s.span, s.mu.entries[n-1].rev)
 		}
 		s.mu.resolved = max(s.mu.resolved, e.rev)
-		s.mu.entries = append(s.mu.entries, e)
-		s.mu.bytes += e.size() + entryOverhead
+		s.addLocked(e)
 		s.mu.have = max(s.mu.have, e.rev)
 	}
 	if len(s.mu.entries) > before {
@@ -187,9 +191,8 @@ func (s *segment) appendStaged(entries []*entry, limit int) bool {
 		return false
 	}
 	for _, e := range entries {
-		s.mu.bytes += e.size() + entryOverhead
+		s.addLocked(e)
 	}
-	s.mu.entries = append(s.mu.entries, entries...)
 	s.mu.have = max(s.mu.have, first-1)
 	s.mu.resolved, s.mu.inherited, s.mu.staged = last, last, last
 	s.trimLocked(limit)
@@ -226,30 +229,18 @@ func (s *segment) pass(rev int64) {
 	}
 	s.storedLocked(rev)
 	s.mu.resolved = max(s.mu.resolved, rev)
-	s.mu.entries, s.mu.bytes, s.mu.floor = nil, 0, s.mu.resolved
+	s.clearLocked()
+	s.mu.floor = s.mu.resolved
 	s.wakeLocked()
 }
 
 // trimLocked drops the oldest revisions, each as a whole, until the ring buffer is within its
 // limit. The newest revision always stays.
 func (s *segment) trimLocked(limit int) {
-	n := len(s.mu.entries)
-	drop := 0
-	for s.mu.bytes > limit && drop < n {
-		rev, end, size := s.mu.entries[drop].rev, drop, 0
-		for end < n && s.mu.entries[end].rev == rev {
-			size += s.mu.entries[end].size() + entryOverhead
-			end++
-		}
-		if end == n {
-			break
-		}
-		drop, s.mu.floor = end, rev
-		s.mu.bytes -= size
+	for es := s.mu.entries; s.mu.bytes > limit && len(es) > 0 && es[0].rev < es[len(es)-1].rev; es = s.mu.entries {
+		s.mu.floor = es[0].rev
+		s.dropLocked(slices.IndexFunc(es, func(e *entry) bool { return e.rev > s.mu.floor }))
 	}
-	// Readers share the array, so the dropped entries cannot be cleared. They are freed when append
-	// next reallocates it.
-	s.mu.entries = s.mu.entries[drop:]
 }
 
 // credit raises the segment's resolved revision to rev, and wakes the subscribers if that is
@@ -288,7 +279,7 @@ func (s *segment) jump(rev int64) {
 	}
 	s.storedLocked(rev)
 	if rev > s.mu.resolved {
-		s.mu.entries, s.mu.bytes = nil, 0
+		s.clearLocked()
 		s.mu.resolved, s.mu.floor = rev, rev
 	}
 	s.wakeLocked()
