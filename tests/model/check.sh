@@ -76,8 +76,20 @@ for mutation in SEPARATE_PROPOSALS MARK_ALONE SPLIT_PASSES DELETE_REPEATED RESPO
 done
 
 expect holds sequencer SELF
-for mutation in NO_LEASE WINDOW_EARLY RELEASE_FORGETS; do
+for mutation in UNCONFIRMED NEVER_WAITS RAISED_EARLY WINDOW_EARLY RELEASE_FORGETS; do
   expect caught sequencer "$mutation"
+done
+
+expect holds votes SELF
+for mutation in TERM_RECORDED_LATE RESTART_FORGETS NO_OWN_VOTE ANY_TERM ANY_MEMBER ONE_VOTE JOINS_ROUND IGNORES_CHANGE; do
+  expect caught votes "$mutation"
+done
+
+for variant in SELF 'ONE_LOG FENCED'; do
+  expect holds confirmed "$variant"
+done
+for mutation in NO_FIRST_RESPONSE IGNORES_READS IGNORES_PARTS ONE_LOG; do
+  expect caught confirmed "$mutation"
 done
 
 for variant in SELF LIVE; do

@@ -4,7 +4,8 @@
  * The shard's log is one sequence of entries; each member applies it at its own pace, and may stop
  * for as long as it likes between any two steps: that is a paused process, a slow disk and a cut
  * network in one. Whoever believes to own the shard may append: that raft would refuse some of it
- * only makes the model stricter.
+ * only makes the model stricter. The clock advances at arbitrary moments, or never. That covers the
+ * real clock of release b92cf3ee, and the logical clock that only the probes of new owners advance.
  *
  * Promised:  every accepted write was evaluated against the very state that it changes (no lost
  *            update), and a read answers with every write that was acknowledged before it began (no
