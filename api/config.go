@@ -54,11 +54,9 @@ type Replacement interface {
 	// Replaced returns the error for clients if this member knows of a replacement. It does not
 	// block.
 	Replaced() error
-	// ExpectRead starts the work of a CheckRead that will follow, so that it runs during the read.
-	// It does not block.
-	ExpectRead()
-	// CheckRead fails unless the cluster was not yet replaced when the call began, or the client
-	// accepts stale data. It may have to contact other members.
+	// CheckRead is called after a linearizable read, with its context. It fails unless the cluster
+	// was not yet replaced when the read began, or the client accepts stale data. It may have to
+	// contact other members.
 	CheckRead(ctx context.Context) error
 }
 

@@ -528,8 +528,6 @@ type notReplaced struct{}
 
 func (notReplaced) Replaced() error { return nil }
 
-func (notReplaced) ExpectRead() {}
-
 func (notReplaced) CheckRead(context.Context) error { return nil }
 
 // noLeases is a fake Leases implementation that has no leases.

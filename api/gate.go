@@ -310,15 +310,8 @@ func (g *gate) endWatches(cause error) {
 	}
 }
 
-// checkRead fails if a request is a linearizable read and the cluster has been replaced. The fence
-// rejects all other transactions.
-func (g *gate) checkRead(ctx context.Context, req any) error {
-	if isLinearizableRead(req) {
-		return g.replacement.CheckRead(ctx)
-	}
-	return nil
-}
-
+// isLinearizableRead reports whether a request must fail once the cluster has been replaced. The
+// fence rejects all other transactions.
 func isLinearizableRead(req any) bool {
 	r, isRange := req.(*pb.RangeRequest)
 	txn, isTxn := req.(*pb.TxnRequest)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -162,10 +163,6 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 		}
 		*res = router.Response{}
 	}
-	reads := isLinearizableRead(m)
-	if reads {
-		s.gate.replacement.ExpectRead()
-	}
 	err := r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
 		discard()
 		write := s.beginWrite(m)
@@ -179,7 +176,7 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 	})
 	// Check afterward, so that a read without quorum fails with the router's error. In a replaced
 	// cluster, "future revision" is a stale response too.
-	if reads && (err == nil || errors.Is(err, rpctypes.ErrGRPCFutureRev)) {
+	if isLinearizableRead(m) && (err == nil || errors.Is(err, rpctypes.ErrGRPCFutureRev)) {
 		err = cmp.Or(s.gate.replacement.CheckRead(ctx), err)
 	}
 	if err != nil {
@@ -257,15 +254,31 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if err := s.gate.admitKV(stream.Context(), req); err != nil {
 		return err
 	}
-	if err := s.gate.checkRead(stream.Context(), req); err != nil {
-		return err
-	}
-	return s.admit.StreamKV(s.withFloor(stream.Context(), req), req, s.router.RangeStream, func(m *pb.RangeResponse) error {
+	return s.admit.StreamKV(s.withFloor(stream.Context(), req), req, s.rangeStream, func(m *pb.RangeResponse) error {
 		if m.Header != nil {
 			s.fill(m.Header, m.Header.Revision)
 		}
 		return stream.SendMsg(&pb.RangeStreamResponse{RangeResponse: m})
 	})
+}
+
+// rangeStream reads a range in chunks. Before the first chunk of a linearizable read, it checks that
+// the cluster has not been replaced.
+func (s *kvServer) rangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
+	if req.Serializable {
+		return s.router.RangeStream(ctx, req, send)
+	}
+	check := sync.OnceValue(func() error { return s.gate.replacement.CheckRead(ctx) })
+	err := s.router.RangeStream(ctx, req, func(m *pb.RangeResponse) error {
+		if err := check(); err != nil {
+			return err
+		}
+		return send(m)
+	})
+	if errors.Is(err, rpctypes.ErrGRPCFutureRev) {
+		return cmp.Or(check(), err)
+	}
+	return err
 }
 
 // KVRequests counts the KV requests of this member's clients, and those among them that asked for

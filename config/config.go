@@ -22,15 +22,10 @@ const (
 	StateExisting = "existing"
 )
 
-// The values of Config.ReadMode.
+// The values of Config.ReadMode. Both have the same effect: a quorum confirms every request.
 const (
-	// ReadModeQuorum makes the sequencer confirm its ownership with a quorum for each batch. It
-	// does not depend on a clock, and is the default.
 	ReadModeQuorum = "quorum"
-	// ReadModeLease lets the sequencer serve reads without a quorum round while its read lease is
-	// valid. The lease is measured on its monotonic clock, so this is unsafe on machines whose
-	// clocks stop while they are paused.
-	ReadModeLease = "lease"
+	ReadModeLease  = "lease"
 )
 
 // dataDirSuffix is appended to the member name to form the default data directory.
@@ -145,7 +140,7 @@ type Config struct {
 	Zone string
 	// KubernetesStatefulSet names the stateful set whose pod this member runs in.
 	KubernetesStatefulSet string
-	// ReadMode is ReadModeLease or ReadModeQuorum.
+	// ReadMode is ReadModeLease or ReadModeQuorum. It has no effect.
 	ReadMode string
 	// BlockCacheBytes is the size of the block cache that all shards of the member share.
 	BlockCacheBytes int64

@@ -49,8 +49,7 @@ func (c *Config) featureOptions() []option {
 func (c *Config) kvdOptions() []option {
 	return []option{
 		{name: "read-mode", group: groupKvd, value: oneOf(&c.ReadMode, ReadModeLease, ReadModeQuorum),
-			usage: "How the sequencer confirms that it has not been replaced. 'quorum' asks a quorum for each batch of requests. " +
-				"'lease' saves that round trip, but returns stale values if a machine is paused together with its clocks."},
+			usage: "Has no effect, and is accepted so that existing configurations start. A quorum confirms every linearizable request."},
 		{name: "initial-split-keys", group: groupKvd, value: keys(&c.InitialSplitKeys),
 			usage: "Comma-separated keys at which to split a new cluster into shards, escaped as in Go strings (\\x00, " +
 				"or \\x2c for a comma). Must be the same on all members."},

@@ -114,6 +114,9 @@ type Info struct {
 	// Revision is a cluster revision that was current at some time during the call that returned
 	// this Info.
 	Revision int64
+	// Fenced is set by KeepAlive and Describe, even with an error, if the sequencer knew of a
+	// migration's fence or cutover.
+	Fenced bool
 	// spans are the key ranges that may contain attached keys.
 	spans    []*kvdpb.LeaseSpan
 	revoking bool
@@ -171,7 +174,7 @@ func (m *Manager) callChecked(ctx context.Context, id int64, call *kvdpb.LeaseCa
 func (m *Manager) KeepAlive(ctx context.Context, id int64) (Info, error) {
 	answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_KeepAlive{KeepAlive: id}})
 	if err != nil {
-		return Info{Revision: answer.GetRevision()}, err
+		return Info{Revision: answer.GetRevision(), Fenced: answer.GetFenced()}, err
 	}
 	m.stats.renewed.Add(1)
 	return oneInfo(id, answer)
@@ -181,7 +184,7 @@ func (m *Manager) KeepAlive(ctx context.Context, id int64) (Info, error) {
 func (m *Manager) Describe(ctx context.Context, id int64) (Info, error) {
 	answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Describe{Describe: id}})
 	if err != nil {
-		return Info{Revision: answer.GetRevision()}, err
+		return Info{Revision: answer.GetRevision(), Fenced: answer.GetFenced()}, err
 	}
 	return oneInfo(id, answer)
 }
@@ -192,7 +195,7 @@ func oneInfo(id int64, answer *kvdpb.LeaseAnswer) (Info, error) {
 	}
 	l := answer.Leases[0]
 	return Info{
-		ID: id, TTL: l.Record.Ttl, Remaining: time.Duration(l.RemainingMs) * time.Millisecond, Revision: answer.Revision,
+		ID: id, TTL: l.Record.Ttl, Remaining: time.Duration(l.RemainingMs) * time.Millisecond, Revision: answer.Revision, Fenced: answer.Fenced,
 		spans: l.Record.Spans, revoking: l.Record.Revoking, revoker: l.Record.Revoker, nonce: l.Record.Nonce,
 	}, nil
 }

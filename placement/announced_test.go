@@ -8,7 +8,7 @@ import (
 )
 
 func TestAnnouncedSequencerReplacesOnlyAnEarlierOne(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 1)
 		n := c.node(1)

@@ -42,7 +42,7 @@ func (c *cluster) holdLevel(ctx context.Context, sequencer uint64) {
 
 func TestQuorumRaisesLevelToOldestDespiteSetting(t *testing.T) {
 	for level := version.Level0; level < version.Oldest; level++ {
-		bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+		bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 			c.restartAt(level, true, 1, 2)
 			c.log.lead(1)
 			c.holdLevel(ctx, 1)
@@ -65,7 +65,7 @@ func TestQuorumRaisesLevelToOldestDespiteSetting(t *testing.T) {
 }
 
 func TestRiseWithAllMembersClearsLateMembersOfEarlierAttempt(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.mu.Lock()
 		c.mu.old[3] = true
 		c.mu.Unlock()
@@ -78,7 +78,7 @@ func TestRiseWithAllMembersClearsLateMembersOfEarlierAttempt(t *testing.T) {
 }
 
 func TestNothingElseIsProposedBelowOldest(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.restartAt(version.Level5, true, 1, 2)
 		c.log.lead(1)
 		c.current(ctx, 2)
@@ -99,7 +99,7 @@ func TestNothingElseIsProposedBelowOldest(t *testing.T) {
 }
 
 func TestDirectoryIsNotMarkedWithoutQuorum(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.restartAt(version.Level5, true, 1)
 		require.ErrorIs(t, c.node(1).AwaitOldest(ctx), context.DeadlineExceeded)
 		require.Zero(t, c.recordedLevel(1))
@@ -107,7 +107,7 @@ func TestDirectoryIsNotMarkedWithoutQuorum(t *testing.T) {
 }
 
 func TestVoterTakesOverOnlyFromPreviousReleaseAndWithQuorum(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.restartAt(version.Level8, true, 1, 2)
 		c.log.lead(1)
 		c.current(ctx, 2)

@@ -47,10 +47,8 @@ type termProposal struct {
 // proposing an ownership claim. It also gives up the role gracefully.
 type claimant struct {
 	*local
-	seq *sequencer.Sequencer
-	// firstLease is that of [sequencing].
-	firstLease wake
-	leaving    *leaving
+	seq     *sequencer.Sequencer
+	leaving *leaving
 	// checkOwnership wakes the loop that claims the sequencer role (runOwnership). checkYield wakes
 	// the loop that gives up the role if a majority of the members is shutting down (runYield).
 	checkOwnership, checkYield wake
@@ -73,8 +71,8 @@ type claimant struct {
 }
 
 // runOwnership makes this member the owner of the placement group, and thus the sequencer, whenever
-// its replica is the raft leader. It proposes an ownership claim and waits for the previous owner's
-// lease to expire. It then proposes the Serving entry, which starts the sequencer.
+// its replica is the raft leader. It proposes an ownership claim and waits for any lease of the
+// previous owner to expire. It then proposes the Serving entry, which starts the sequencer.
 //
 // Each step rereads the applied state and the raft leader, instead of relying on earlier steps. So
 // the loop needs no special handling for these cases:
@@ -207,13 +205,10 @@ func (c *claimant) claim(v *clusterstate.View) error {
 // serve commits the Serving entry, which lets this member start working as the sequencer. The entry
 // reserves no revisions. The sequencer reserves them only when a caller first requests a revision.
 func (c *claimant) serve(v *clusterstate.View) error {
-	begin := c.cfg.Clock()
 	out := c.proposeInTerm(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
 	if !out.ok() {
 		return c.failed("serving", out)
 	}
-	c.seq.Proposed(v.Ownership.Epoch, begin)
-	c.firstLease.signal()
 	c.logServing(v)
 	return nil
 }
@@ -225,7 +220,7 @@ func (c *claimant) logServing(v *clusterstate.View) {
 	}
 	c.told = v.Ownership.Epoch
 	c.log.Info("placement: this member is the sequencer",
-		zap.Uint64("epoch", v.Ownership.Epoch), zap.Int64("next_revision", v.WindowEnd), zap.Bool("waited", v.Ownership.MustWait))
+		zap.Uint64("epoch", v.Ownership.Epoch), zap.Int64("next_revision", v.WindowEnd), zap.Bool("failover", v.Ownership.MustWait))
 }
 
 // proposeInTerm proposes a command as the raft leader and waits for the outcome. It stops waiting
@@ -233,12 +228,14 @@ func (c *claimant) logServing(v *clusterstate.View) {
 func (c *claimant) proposeInTerm(cmd *kvdpb.PlacementCommand) Proposed {
 	ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.Election)
 	defer cancel()
-	_, term := c.cfg.Raft.Leader()
+	// Use the saved term, because leader events may lag. Raft would forward a former leader's
+	// proposal, and votes rely on every new sequencer having won an election.
+	term := c.position().Term
 	c.pending.Store(&termProposal{term, cancel})
 	defer c.pending.Store(nil)
 	// Check the term again. If it ended just before c.pending was set, leaderChanged found no
 	// proposal to cancel.
-	if leader, now := c.cfg.Raft.Leader(); leader != c.cfg.Replica || now != term {
+	if !c.leadsIn(term) {
 		return Proposed{Fate: NotAppended, Err: errors.New("the term has ended")}
 	}
 	return c.proposeIn(ctx, cmd)

@@ -33,7 +33,6 @@ type cluster struct {
 	t     *testing.T
 	log   *fakeLog
 	start time.Time
-	mode  ReadMode
 	mu    struct {
 		sync.Mutex
 		nodes map[uint64]*Node
@@ -60,8 +59,12 @@ type cluster struct {
 	servings atomic.Int64
 }
 
-func newCluster(t *testing.T, members int, mode ReadMode) *cluster {
-	c := &cluster{t: t, log: newFakeLog(), start: time.Now(), mode: mode, disks: map[uint64]*memStorage{}, latency: time.Millisecond}
+func newCluster(t *testing.T, members int, level version.Level) *cluster {
+	c := &cluster{t: t, log: newFakeLog(), start: time.Now(), disks: map[uint64]*memStorage{}, latency: time.Millisecond}
+	if level != version.Oldest {
+		c.init = testInit(t, members)
+		c.init.Level = uint32(level)
+	}
 	c.mu.nodes = map[uint64]*Node{}
 	c.mu.severed = map[[2]uint64]bool{}
 	c.mu.old, c.mu.stamps = map[uint64]bool{}, map[uint64]version.Level{}
@@ -94,11 +97,10 @@ func (c *cluster) boot(id uint64) *Node {
 			Alive:  func(member uint64) bool { return c.node(member) != nil },
 			Member: id, Replica: id, Incarnation: c.incarnation,
 			Raft: r, Open: c.disks[id].open, Init: cmp.Or(c.init, oldestInit(c.t, len(c.disks))),
-			Send:     func(to uint64, frame []byte) error { return c.send(id, to, frame) },
-			Conn:     func(to uint64) (grpc.ClientConnInterface, error) { return &fakeConn{c, id, to}, nil },
-			ReadMode: c.mode,
-			RaiseTo:  c.raiseTo,
-			Removal:  c.judge(id),
+			Send:    func(to uint64, frame []byte) error { return c.send(id, to, frame) },
+			Conn:    func(to uint64) (grpc.ClientConnInterface, error) { return &fakeConn{c, id, to}, nil },
+			RaiseTo: c.raiseTo,
+			Removal: c.judge(id),
 			RecordLevel: func(l version.Level) error {
 				c.mu.Lock()
 				defer c.mu.Unlock()
@@ -110,8 +112,6 @@ func (c *cluster) boot(id uint64) *Node {
 				c.late.Store(id, ids)
 				return nil
 			},
-			// Each member's clock has a different origin.
-			Clock:  func() time.Duration { return time.Since(c.start) + time.Duration(id)*1000*time.Hour },
 			Logger: log.With(zap.Uint64("member", id)),
 		})
 		require.NoError(c.t, err)
@@ -291,9 +291,14 @@ func (f *fakeConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.
 }
 
 // bubble runs a test in a synctest bubble, with a fake clock.
-func bubble(t *testing.T, members int, mode ReadMode, run func(t *testing.T, c *cluster, ctx context.Context)) {
+func bubble(t *testing.T, members int, run func(t *testing.T, c *cluster, ctx context.Context)) {
+	bubbleAt(t, members, version.Oldest, run)
+}
+
+// bubbleAt is like bubble, for a cluster that starts at the given level.
+func bubbleAt(t *testing.T, members int, level version.Level, run func(t *testing.T, c *cluster, ctx context.Context)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, members, mode)
+		c := newCluster(t, members, level)
 		defer c.close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()

@@ -12,7 +12,7 @@ import (
 // The members of a cluster that was converted from etcd have recorded the incarnation ID already.
 // Clients such as Patroni reject a lower term under the same cluster ID.
 func TestConvertedClusterKeepsItsIdentity(t *testing.T) {
-	bubble(t, 1, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 1, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.init = testInit(t, 1)
 		c.init.Level, c.init.Incarnation, c.init.BaseTerm = uint32(version.Level10), 5, 700
 		for range 2 {

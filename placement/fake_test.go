@@ -138,6 +138,8 @@ type fakeReplica struct {
 	swallow int
 	// lose is the number of upcoming proposals that are applied but return an unknown outcome.
 	lose int
+	// term is the newest term that the replica has learned of. The log's lock guards it.
+	term uint64
 }
 
 // attach adds and starts a node, and applies the log entries after its applied index.
@@ -292,6 +294,15 @@ func (r *fakeReplica) Leader() (uint64, uint64) {
 	return r.log.mu.leader, r.log.mu.term
 }
 
+func (r *fakeReplica) Position() (term, change uint64, committed bool) {
+	r.log.mu.Lock()
+	defer r.log.mu.Unlock()
+	if !r.log.mu.cut[r.id] {
+		r.term = r.log.mu.term
+	}
+	return r.term, 0, true
+}
+
 func (r *fakeReplica) TransferLeader(to uint64) error {
 	r.log.mu.Lock()
 	known := r.log.mu.nodes[to] != nil && !r.log.mu.cut[to]
@@ -320,7 +331,10 @@ func (r *fakeReplica) change(apply func()) error {
 	return nil
 }
 
-func (r *fakeReplica) Group(context.Context) (multiraft.Membership, error) {
+func (r *fakeReplica) Group(ctx context.Context) (multiraft.Membership, error) {
+	if err := r.ReadIndex(ctx); err != nil {
+		return multiraft.Membership{}, err
+	}
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()
 	g := multiraft.Membership{Voters: map[uint64]uint64{}, NonVoting: maps.Clone(r.log.mu.followers)}

@@ -16,7 +16,7 @@ import (
 // Replicas at the same index have the same checksum, whether their state came from the log, from
 // disk or from a snapshot. Any difference in the state changes the checksum.
 func TestPlacementReplicasAtSameIndexHaveSameChecksum(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 2, 1000)
 		shard := c.node(1).Map().Live()[0]

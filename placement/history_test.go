@@ -17,7 +17,7 @@ import (
 // dating runs a test on three members that record timestamps. Member 1 is the sequencer, and the
 // clock is at a whole second.
 func dating(t *testing.T, run func(t *testing.T, c *cluster, ctx context.Context)) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 1)
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(3 * time.Second)))

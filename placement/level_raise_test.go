@@ -59,7 +59,7 @@ func TestNextLevelReportsWhyCompatibilityLevelCannotRise(t *testing.T) {
 // The cluster stays at its compatibility level, and no data directory records a higher level, until
 // all members run the new release and the setting raise-level is on.
 func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.raiseTo = version.Newest
 		c.mu.Lock()
 		c.mu.old[3] = true
@@ -125,7 +125,7 @@ func TestOnlyMemberThatNeverJoinedIsLeftOutOfLevelRise(t *testing.T) {
 		"has stopped":  {joined: true, want: version.Oldest},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+			bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 				c.mu.Lock()
 				c.mu.old[3] = true
 				c.mu.Unlock()

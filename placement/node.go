@@ -54,8 +54,7 @@ func NewNode(cfg Config) (*Node, error) {
 	l.view.Store(clusterstate.NewState().View(nil, 0))
 	n.machine = NewMachine(cfg.Open, n.applied)
 	n.machine.markDir = cfg.RecordLevel
-	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake(),
-		firstLease: n.sequencing.firstLease}
+	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake()}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}
 	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake(), snapshot: n.Snapshot}
 	n.scheduler = newSchedulerLoop(l, n.updates, n.group.follow)
@@ -67,11 +66,11 @@ func NewNode(cfg Config) (*Node, error) {
 func (n *Node) Machine() *Machine { return n.machine }
 
 // Start starts the node's background goroutines. Among other tasks, they claim ownership of the
-// placement group, renew the sequencer's lease and notify subscribers. Those that the rise to
+// placement group, confirm the sequencer and notify subscribers. Those that the rise to
 // version.Oldest does not need wait for it.
 func (n *Node) Start() {
 	for _, run := range []func(){
-		n.claimant.runOwnership, n.claimant.runYield, n.sequencing.runRenewal,
+		n.claimant.runOwnership, n.claimant.runYield, n.sequencing.runConfirmations,
 		func() { n.notifier.run(n.ctx, n.View, n.sequencing.client.Kick) },
 		n.leaving.runGreeting, n.leader.run, n.raiser.run, n.raiser.runTakeover,
 	} {

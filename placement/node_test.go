@@ -22,10 +22,11 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 func TestNewClusterAssignsRevisionsImmediately(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(2)
 		require.EqualValues(t, 1, c.current(ctx, 1))
 		require.EqualValues(t, 2, c.allocate(ctx, 1, 1))
@@ -48,7 +49,7 @@ func TestNewClusterAssignsRevisionsImmediately(t *testing.T) {
 // Without a raft leader, members report no sequencer, although their state still names the last
 // owner.
 func TestMembersReportNoSequencerWithoutRaftLeader(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 2, 1)
 		c.log.lead(0)
@@ -66,8 +67,8 @@ func TestMembersReportNoSequencerWithoutRaftLeader(t *testing.T) {
 
 // With many concurrent callers on all members, each revision is assigned exactly once.
 func TestConcurrentRevisionAllocationsLeaveNoGaps(t *testing.T) {
-	for _, mode := range []ReadMode{ReadLease, ReadQuorum} {
-		bubble(t, 3, mode, func(t *testing.T, c *cluster, ctx context.Context) {
+	for _, level := range []version.Level{version.Level10, version.Level11} {
+		bubbleAt(t, 3, level, func(t *testing.T, c *cluster, ctx context.Context) {
 			c.log.lead(1)
 			var mu sync.Mutex
 			var all []int64
@@ -106,7 +107,7 @@ func TestConcurrentRevisionAllocationsLeaveNoGaps(t *testing.T) {
 }
 
 func TestNewSequencerServesOnlyAfterCrashedSequencersLeaseExpires(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
 		end := c.node(1).View().WindowEnd
@@ -135,7 +136,7 @@ func TestNewSequencerServesOnlyAfterCrashedSequencersLeaseExpires(t *testing.T) 
 // A sequencer that restarts need not wait for its old lease, because the process that held the
 // lease has exited.
 func TestRestartedSequencerDoesNotWaitForItsOldLease(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 1, 1))
 		end := c.node(1).View().WindowEnd
@@ -149,7 +150,7 @@ func TestRestartedSequencerDoesNotWaitForItsOldLease(t *testing.T) {
 }
 
 func TestSequencerResumesSoonIfTheTargetDoesNotTakeOver(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		before := c.allocate(ctx, 2, 1)
 		c.isolate(3, true)
@@ -161,7 +162,7 @@ func TestSequencerResumesSoonIfTheTargetDoesNotTakeOver(t *testing.T) {
 }
 
 func TestSequencerHandoverSkipsNoRevision(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		next := int64(2)
 		// Keep allocating revisions during all handovers.
@@ -212,7 +213,7 @@ func TestSequencerHandoverSkipsNoRevision(t *testing.T) {
 // that is not the raft leader. The current leader notices that it has lost the ownership and claims
 // it again. See case 11 in tests/interleavings.md.
 func TestRaftLeaderRetakesSequencerRoleFromFormerLeader(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
 		c.log.lead(2)
@@ -236,7 +237,7 @@ func TestRaftLeaderRetakesSequencerRoleFromFormerLeader(t *testing.T) {
 // The sequencer makes progress even if it never learns whether its Claim, Serving or ExtendWindow
 // proposals were applied.
 func TestSequencerToleratesUnknownProposalOutcomes(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.mu.Lock()
 		c.log.mu.nodes[1].lose = 3
 		c.log.mu.Unlock()
@@ -256,7 +257,7 @@ func TestSequencerToleratesUnknownProposalOutcomes(t *testing.T) {
 // A member's ownership claim is lost while raft leadership moves to another member and back. The
 // member must claim again without waiting for the lost proposal to time out.
 func TestLostOwnershipClaimIsRetriedInNewRaftTerm(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.mu.Lock()
 		c.log.mu.nodes[1].swallow = 1
 		c.log.mu.Unlock()
@@ -272,40 +273,32 @@ func TestLostOwnershipClaimIsRetriedInNewRaftTerm(t *testing.T) {
 	})
 }
 
-// A partitioned sequencer, which cannot learn that it was replaced, stops serving before its
-// successor starts.
-func TestPartitionedSequencerStopsServingBeforeSuccessorStarts(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
-		c.log.lead(1)
-		c.allocate(ctx, 1, 1)
-		c.isolate(1, true)
-		c.log.lead(2)
-		last := time.Time{}
-		for {
-			if _, ok := c.node(1).TryCurrent(); ok {
-				last = time.Now()
-			}
-			if c.node(2).Serving() {
-				break
-			}
-			time.Sleep(time.Millisecond)
-		}
-		require.NotZero(t, last)
-		require.Greater(t, time.Since(last), sequencer.DriftMargin-2*time.Millisecond)
-		short, cancel := context.WithTimeout(ctx, time.Second)
-		_, err := c.node(1).Current(short)
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-		cancel()
-		require.EqualValues(t, sequencer.MinWindow+2, c.allocate(ctx, 3, 1))
-		c.isolate(1, false)
-		require.EqualValues(t, sequencer.MinWindow+3, c.allocate(ctx, 1, 1))
-	})
+// A partitioned sequencer cannot learn that it was replaced. Its successor waits only at a level at
+// which the predecessor could have a lease.
+func TestPartitionedSequencerAnswersNothingAfterSuccessorStarts(t *testing.T) {
+	for _, level := range []version.Level{version.Level10, version.Level11} {
+		bubbleAt(t, 3, level, func(t *testing.T, c *cluster, ctx context.Context) {
+			c.log.lead(1)
+			c.allocate(ctx, 1, 1)
+			c.isolate(1, true)
+			began := time.Now()
+			c.log.lead(2)
+			require.EqualValues(t, sequencer.MinWindow+2, c.allocate(ctx, 3, 1))
+			require.Equal(t, level < version.Level11, time.Since(began) > ownership.LeaseDuration)
+			short, cancel := context.WithTimeout(ctx, 3*time.Second)
+			defer cancel()
+			_, err := c.node(1).Current(short)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			c.isolate(1, false)
+			require.EqualValues(t, sequencer.MinWindow+3, c.allocate(ctx, 1, 1))
+		})
+	}
 }
 
 // All members shut down at the same time, while each still has work in progress.
 // See case 22 in tests/interleavings.md.
 func TestCleanRestartSkipsNoRevision(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(2)
 		require.EqualValues(t, 1, c.current(ctx, 1))
 		next := int64(2)
@@ -355,7 +348,7 @@ func TestCleanRestartSkipsNoRevision(t *testing.T) {
 // must commit its Release entry before that.
 func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 	for _, order := range [][]uint64{{1, 2, 3}, {2, 1, 3}, {3, 1, 2}, {3, 2, 1}} {
-		bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+		bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 			c.log.lead(1)
 			next := int64(2)
 			for range 2 {
@@ -395,7 +388,7 @@ func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 // If a majority of the members announces a shutdown but keeps running, the sequencer gives up its
 // role and then claims it again.
 func TestSequencerResumesIfMajorityAnnouncesShutdownButKeepsRunning(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
 		for _, id := range []uint64{2, 3} {
@@ -410,7 +403,7 @@ func TestSequencerResumesIfMajorityAnnouncesShutdownButKeepsRunning(t *testing.T
 // If only the sequencer's member stops, it hands the sequencer role over without waiting for the
 // other members.
 func TestStoppingSequencerHandsOverWithoutWaitingForOtherMembers(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
 		began := time.Now()
@@ -430,8 +423,8 @@ func TestStoppingSequencerHandsOverWithoutWaitingForOtherMembers(t *testing.T) {
 	})
 }
 
-func TestIdleSequencerStopsLeaseRenewalsAndRaftProposals(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+func TestIdleSequencerStopsConfirmationsAndRaftProposals(t *testing.T) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		for range 50 {
 			c.allocate(ctx, 2, 500)
@@ -443,15 +436,15 @@ func TestIdleSequencerStopsLeaseRenewalsAndRaftProposals(t *testing.T) {
 		left := v.WindowEnd - c.current(ctx, 1)
 		require.LessOrEqual(t, left, int64(sequencer.MinWindow+sequencer.MinWindow/4+1), "an idle sequencer gives back its window")
 		time.Sleep(time.Second)
-		renewals, index := n.Counters().Renewals.Load(), n.View().Index
+		confirmations, index := n.Counters().Confirmations.Load(), n.View().Index
 		time.Sleep(time.Hour)
-		require.Equal(t, renewals, n.Counters().Renewals.Load())
+		require.Equal(t, confirmations, n.Counters().Confirmations.Load())
 		require.Equal(t, index, n.View().Index)
 	})
 }
 
 func TestMembersBeyondMaxVotersAreNonVoting(t *testing.T) {
-	bubble(t, 7, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 7, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 7, 1))
 		time.Sleep(10 * time.Second)
@@ -463,7 +456,7 @@ func TestMembersBeyondMaxVotersAreNonVoting(t *testing.T) {
 }
 
 func TestRevisionAllocationDoesNotBlockUnderSteadyLoad(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubbleAt(t, 1, version.Level11, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 1)
 		c.log.mu.Lock()
@@ -478,7 +471,7 @@ func TestRevisionAllocationDoesNotBlockUnderSteadyLoad(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		require.Equal(t, waits, n.Counters().Parked.Load())
-		require.Less(t, n.Counters().Renewals.Load(), uint64(40))
+		require.Less(t, n.Counters().Confirmations.Load(), uint64(3))
 		require.Less(t, n.Counters().Windows.Load(), uint64(25))
 		require.Less(t, n.View().WindowEnd-c.current(ctx, 1), int64(5000/2), "half a second of use")
 	})
@@ -487,7 +480,7 @@ func TestRevisionAllocationDoesNotBlockUnderSteadyLoad(t *testing.T) {
 // Each sequencer failover skips no more revisions than are used in one second, even if failovers
 // follow each other quickly.
 func TestFailoverSkipsAtMostOneSecondOfRevisions(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		const perSecond = 200
 		last := int64(1)
 		for lost := range 12 {
@@ -511,7 +504,7 @@ func TestFailoverSkipsAtMostOneSecondOfRevisions(t *testing.T) {
 }
 
 func TestClusterStateCanBeUpdatedThroughAnyMember(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.NoError(t, publish(ctx, c.node(2), "zwei", []string{"http://c2:2379"}))
 		require.NoError(t, c.node(3).Barrier(ctx))
@@ -556,7 +549,7 @@ func TestClusterStateCanBeUpdatedThroughAnyMember(t *testing.T) {
 // An update that starts while the group has no owner succeeds once there is an owner. An update
 // with an unknown outcome is retried.
 func TestClusterStateUpdateWaitsUntilPlacementGroupHasOwner(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		err := publish(short, c.node(2), "x", nil)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -582,7 +575,7 @@ func TestClusterStateUpdateWaitsUntilPlacementGroupHasOwner(t *testing.T) {
 }
 
 func TestCompactAppliesOnAllMembersAndRejectsInvalidRevisions(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 1, 20)
 		current, err := c.node(2).Compact(ctx, 10)
@@ -609,7 +602,7 @@ func TestCompactAppliesOnAllMembersAndRejectsInvalidRevisions(t *testing.T) {
 }
 
 func TestCallsWaitingForSequencerReturnOnCancelOrClose(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		n := c.node(1)
 		gone, cancel := context.WithCancel(ctx)
 		var wg sync.WaitGroup
@@ -652,9 +645,9 @@ var (
 // changes, partitions, crashes, restarts and frame loss. It checks that no revision is assigned
 // twice, and that revisions respect the real-time order of the requests.
 func TestRevisionsStayUniqueAndOrderedUnderFaults(t *testing.T) {
-	for _, mode := range []ReadMode{ReadLease, ReadQuorum} {
+	for _, level := range []version.Level{version.Level10, version.Level11} {
 		for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-			bubble(t, 3, mode, func(t *testing.T, c *cluster, ctx context.Context) { chaos(t, c, ctx, seed) })
+			bubbleAt(t, 3, level, func(t *testing.T, c *cluster, ctx context.Context) { chaos(t, c, ctx, seed) })
 		}
 	}
 }

@@ -25,6 +25,8 @@ type Raft interface {
 	// Leader returns the leading replica (zero if unknown) and the term, as seen by the local
 	// replica.
 	Leader() (replica, term uint64)
+	// Position is [multiraft.Host.Position]. It does not block.
+	Position() (term, change uint64, committed bool)
 	// TransferLeader asks the local replica, which must be the leader, to transfer leadership to
 	// the given replica. The transfer is not guaranteed to happen.
 	TransferLeader(replica uint64) error
@@ -109,6 +111,8 @@ func (r hostRaft) Leader() (replica, term uint64) {
 	}
 	return replica, term
 }
+
+func (r hostRaft) Position() (term, change uint64, committed bool) { return r.host.Position(r.group) }
 
 func (r hostRaft) TransferLeader(replica uint64) error {
 	return r.host.TransferLeader(r.group, replica)

@@ -34,7 +34,7 @@ func (c *cluster) judges() []uint64 {
 // Two member removals are requested concurrently through different members. The second removal is
 // checked against the result of the first, and its rejection changes nothing.
 func TestConcurrentMemberRemovalsAreSafetyCheckedOneAtATime(t *testing.T) {
-	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 5, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)
 		var wg sync.WaitGroup
@@ -64,7 +64,7 @@ func TestConcurrentMemberRemovalsAreSafetyCheckedOneAtATime(t *testing.T) {
 
 // A removal that has already taken effect must not be reported as rejected.
 func TestMemberRemovedDuringSafetyCheckIsReportedAsNotFound(t *testing.T) {
-	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 5, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)
 		owner := c.node(c.node(1).SequencerMember())

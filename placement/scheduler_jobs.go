@@ -95,12 +95,8 @@ func (n *Node) ScheduleLoad(ctx context.Context, source LoadSource) {
 	defer s.recent.setBottlenecks(nil)
 	var idle idleBackoff
 	s.runJob(&job{ctx: ctx, needed: func(*clusterstate.View) bool { return true }, delay: loadEvery, run: func() time.Time {
-		// Use the sequencer's counters to detect whether the cluster is in use. To serve any read
-		// or write, the sequencer must keep its read lease valid. It extends that lease either by
-		// an explicit renewal (Renewals) or by reserving more revisions (Windows). The sum of the
-		// two counters therefore rises while there are requests.
-		now, c := time.Now(), n.Counters()
-		if idle.due(now, n.View(), c.Renewals.Load()+c.Windows.Load()) {
+		now := time.Now()
+		if idle.due(now, n.View(), n.Counters().Served.Load()) {
 			s.applyLoad(ctx, source)
 		}
 		return now.Add(loadEvery)

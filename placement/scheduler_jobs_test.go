@@ -36,7 +36,7 @@ func (s *slowSplits) SplitAt(ctx context.Context, _ uint64, _ [][]byte) error {
 }
 
 func TestSlowSplitDoesNotBlockTheScheduler(t *testing.T) {
-	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+	bubble(t, 3, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 1)
 		ctx, cancel := context.WithCancel(ctx)

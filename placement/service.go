@@ -69,13 +69,15 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 		return sequencer.ErrFrame
 	}
 	switch frame[0] {
-	case sequencer.FrameRequest:
+	case sequencer.FrameRequest, sequencer.FrameVotedRequest:
 		a, err := sequencer.DecodeRequest(frame)
 		if err != nil {
 			return err
 		}
 		n.leaving.alive(from, a.Incarnation)
-		n.sequencing.seq.Handle(from, a)
+		n.sequencing.seq.Handle(from, a, n.Voted(from, a.Term))
+	case sequencer.FrameVoteRequest, sequencer.FrameVote:
+		return n.sequencing.handleVote(from, frame)
 	case sequencer.FrameResponse:
 		a, err := sequencer.DecodeResponse(frame)
 		if err != nil {

@@ -100,6 +100,19 @@ type Placement interface {
 	Compact(ctx context.Context, rev int64) (current int64, err error)
 }
 
+// Votes confirms requests on arrival, so that their owners need no quorum round (see package
+// sequencer). An epoch of zero means that a request is not confirmed, as on any member but the
+// sequencer's.
+type Votes interface {
+	// Vote returns this member's vote for a request that it is about to forward, or zero.
+	Vote() (term uint64)
+	// Voted confirms a forwarded request if its sender's vote completes a quorum.
+	Voted(member, term uint64) (epoch uint64)
+	// AwaitVotes and CollectVotes confirm a request with a round of votes. done must not block.
+	AwaitVotes(ctx context.Context) (epoch uint64)
+	CollectVotes(done func(epoch uint64))
+}
+
 // Mesh is the router's interface to the connections between members. *peer.Mesh implements it.
 type Mesh interface {
 	Send(to uint64, ch peer.Channel, frame []byte) error
@@ -113,6 +126,7 @@ type Config struct {
 	Member    uint64
 	Replicas  Replicas
 	Placement Placement
+	Votes     Votes
 	Mesh      Mesh
 	// Sequencer assigns the revisions of cross-shard transactions, and SequencerMember returns the
 	// member on which it runs, or 0.

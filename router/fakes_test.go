@@ -184,12 +184,18 @@ func (w *world) publish() {
 	}
 }
 
+// noVotes confirms no request on arrival.
+type noVotes struct{ Votes }
+
+func (noVotes) Vote() uint64                      { return 0 }
+func (noVotes) AwaitVotes(context.Context) uint64 { return 0 }
+
 func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 	m := &fakeMember{w: w, id: id, without: make(map[uint64]bool), done: make(chan struct{}), conns: make(map[uint64]*grpc.ClientConn)}
 	m.link.down = make(map[uint64]bool)
 	m.link.queue = make(chan func(), 1<<12)
 	cfg := Config{
-		Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected,
+		Member: id, Replicas: m, Placement: m, Votes: noVotes{}, Mesh: m, Connected: m.connected,
 		Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held,
 		Sequencer:        struct{ ownership.Sequencer }{},
 		SequencerMember:  func() uint64 { return 0 },

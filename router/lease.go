@@ -27,7 +27,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 		answer, err = callOwner(bounded, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
 			func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
-				call.Shard = d.Shard
+				call.Shard, call.Voter, call.VoteTerm = d.Shard, r.cfg.Member, r.cfg.Votes.Vote()
 				return kvdpb.NewLeasesClient(conn).Call(ctx, call)
 			})
 		if err == nil {

@@ -69,6 +69,9 @@ func (q *op) body() []byte {
 	return b
 }
 
+// needsRevision reports whether the receiver queries the sequencer for this request.
+func (q *op) needsRevision() bool { return q.part == nil && q.readRev == 0 && !q.toFollower }
+
 // fill copies the op's fields into a shard request.
 func (q *op) fill(req *shard.Request) {
 	req.Range, req.Put, req.Delete, req.Txn, req.Part = q.rng, q.put, q.del, q.txn, q.part

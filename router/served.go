@@ -94,6 +94,15 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	}
 	s.req.Done = s.done
 	s.admit(rep, m, len(f.Body))
+	if f.Vote != 0 {
+		if s.req.ConfirmedIn = p.cfg.Votes.Voted(l.Member(), f.Vote); s.req.ConfirmedIn == 0 {
+			p.cfg.Votes.CollectVotes(func(epoch uint64) {
+				s.req.ConfirmedIn = epoch
+				p.txns.execute(rep, &s.req)
+			})
+			return nil
+		}
+	}
 	p.txns.execute(rep, &s.req)
 	return nil
 }

@@ -26,7 +26,7 @@ import (
 
 // Do passes a transaction or a Submit step to this member's coordinator. It implements executor.
 func (x *transactions) Do(req *shard.Request) {
-	r := coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: func(txn *pb.TxnResponse, revision int64, err error) {
+	r := coordinatorRequest(req, func(txn *pb.TxnResponse, revision int64, err error) {
 		switch {
 		case err == nil && txn == nil:
 			req.Done(&shard.Reply{Part: &kvdpb.PartReply{Revision: revision}, Revision: revision}, nil)
@@ -42,7 +42,7 @@ func (x *transactions) Do(req *shard.Request) {
 		default:
 			req.Done(nil, err)
 		}
-	}}
+	})
 	if req.Txn != nil {
 		x.coordinator.Submit(r, req.Txn)
 		return
@@ -54,6 +54,10 @@ func (x *transactions) Do(req *shard.Request) {
 		parts = append(parts, coordinator.Evaluated{Span: span, Effects: effects, Subs: subs})
 	}
 	x.coordinator.SubmitEvaluated(r, req.Part.GetTxn(), parts)
+}
+
+func coordinatorRequest(req *shard.Request, done func(*pb.TxnResponse, int64, error)) coordinator.Request {
+	return coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, ConfirmedIn: req.ConfirmedIn, Done: done}
 }
 
 // forwardedAuth is the context key for the auth version of a request that another member has
@@ -213,7 +217,7 @@ func (x *transactions) join(rep executor, req *shard.Request, txn *pb.TxnRequest
 			req.Done(nil, err)
 		}
 	}
-	x.coordinator.Join(coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: done}, txn)
+	x.coordinator.Join(coordinatorRequest(req, done), txn)
 }
 
 // replyFromTxn converts the response to a transaction that competing has returned for req.

@@ -142,7 +142,7 @@ func (c *service) openAPI(r role) (err error) {
 	for _, f := range features {
 		c.periodic = append(c.periodic, f.Periodic...)
 	}
-	replacement := &migrate.Replacement{Placement: c.Placement}
+	replacement := &migrate.Replacement{Placement: c.Placement, Level: c.Level}
 	c.API, err = api.New(api.Config{
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,

@@ -129,8 +129,12 @@ func (s *fakeSequencer) Probe(context.Context) (ownership.Reading, error) {
 	return g.Reading, err
 }
 
-func (*fakeSequencer) OverlapRoundTrip() time.Duration       { return 0 }
-func (*fakeSequencer) LocalClock() (ownership.Reading, bool) { return ownership.Reading{}, false }
+func (*fakeSequencer) OverlapRoundTrip() time.Duration { return 0 }
+func (*fakeSequencer) Voted(uint64, uint64) uint64     { return 0 }
+
+func (*fakeSequencer) TryConfirmed(uint64, int, uint64) (ownership.Grant, bool, error) {
+	panic("this sequencer confirms no request on arrival")
+}
 
 func (*fakeSequencer) BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error) {
 	panic("requests to this sequencer do not overlap")

@@ -65,6 +65,7 @@ func (w *holder) send(s sender) {
 		w.checkEffects()
 	}
 	w.out.Sender, w.out.Ctx, w.out.Auth, w.out.Writer = s, w.req.Ctx, w.req.Auth, &w.req.Writer
+	w.out.ConfirmedIn = w.req.ConfirmedIn
 	if !w.t.pipeline.Enqueue(&w.out) {
 		s.Abandon(w.first.NotOwner())
 	}

@@ -28,6 +28,9 @@ func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.Leas
 	if t == nil || !t.Serves() {
 		return nil, r.notOwner()
 	}
+	if call.VoteTerm != 0 {
+		ctx = context.WithValue(ctx, leaseCallKey{t}, t.cfg.Sequencer.Voted(call.Voter, call.VoteTerm))
+	}
 	var current ownership.Grant
 	if call.Auth != nil {
 		var err error
@@ -45,13 +48,22 @@ func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.Leas
 	return answer, err
 }
 
+// leaseCallKey is the context key for the sequencer epoch in which a lease call was confirmed on
+// arrival. It names the tenure, so that calls to other shards do not inherit the confirmation.
+type leaseCallKey struct{ t *tenure }
+
+func (t *tenure) leaseCallEpoch(ctx context.Context) uint64 {
+	epoch, _ := ctx.Value(leaseCallKey{t}).(uint64)
+	return epoch
+}
+
 // checkAuth returns ownership.ErrOldAuth if version differs from the sequencer's current auth
 // version. It also returns the sequencer's response. If the read lease has expired, checkAuth
 // renews it in the background, so that the rest of the call and the client's next request need not
 // wait for the renewal.
 func (t *tenure) checkAuth(ctx context.Context, version uint64) (g ownership.Grant, err error) {
 	done := make(chan struct{})
-	t.readings.get(ctx, func(grant ownership.Grant, failure error) {
+	t.readings.get(ctx, t.leaseCallEpoch(ctx), func(grant ownership.Grant, failure error) {
 		g, err = grant, failure
 		close(done)
 	})

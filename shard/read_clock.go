@@ -13,7 +13,8 @@ import (
 )
 
 // readings fetches the current revision from the sequencer for an owner's linearizable reads. If
-// the sequencer is local, that is a function call. Otherwise the reads share requests.
+// the sequencer is local and the read is confirmed, that is a function call. Otherwise the reads
+// share requests.
 //
 // A response is valid only for reads that arrived before its request was sent. So reads join the
 // newest request until the sequencer's client sends it, and the next read begins another. That
@@ -50,14 +51,26 @@ const (
 	readingRetry   = 10 * time.Millisecond
 )
 
-// get calls done with a current revision that was requested after this call began.
-func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
-	if g, ok := q.t.cfg.Sequencer.TryCurrent(); ok {
-		q.t.readLease.observe(g.Reading)
+// try returns the current revision if that needs no message. confirmedIn is the sequencer epoch in
+// which the caller's request was confirmed on arrival, or zero.
+func (q *readings) try(confirmedIn uint64) (g ownership.Grant, ok bool) {
+	if q.t.horizon.Admits(confirmedIn) {
+		g, ok, _ = q.t.cfg.Sequencer.TryConfirmed(confirmedIn, 0, 0)
+	} else {
+		g, ok = q.t.cfg.Sequencer.TryCurrent()
+	}
+	if ok {
+		q.t.Observe(g.Reading)
+	}
+	return g, ok
+}
+
+// get calls done with a revision that was current after the caller's request arrived.
+func (q *readings) get(ctx context.Context, confirmedIn uint64, done func(ownership.Grant, error)) {
+	if g, ok := q.try(confirmedIn); ok {
 		done(g, nil)
 		return
 	}
-	q.t.readLease.renewWithSequencer()
 	q.mu.Lock()
 	queue := q.queueLocked()
 	if len(*queue) >= q.t.cfg.Limits.Reads {
@@ -107,7 +120,7 @@ func (q *readings) run() {
 		q.again(b.reads)
 		return
 	}
-	q.t.readLease.observe(g.Reading)
+	q.t.Observe(g.Reading)
 	for _, w := range b.reads {
 		w.done(g, nil)
 	}

@@ -38,7 +38,7 @@ func TestReadsShareARequestForTheCurrentRevisionUntilItIsSent(t *testing.T) {
 	seq.set(func() { seq.mu.remote = true })
 	read := func() <-chan int64 {
 		got := make(chan int64, 1)
-		r.tenure.Load().readings.get(t.Context(), func(g ownership.Grant, _ error) { got <- g.First })
+		r.tenure.Load().readings.get(t.Context(), 0, func(g ownership.Grant, _ error) { got <- g.First })
 		return got
 	}
 

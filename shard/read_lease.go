@@ -21,8 +21,8 @@ import (
 // replica was serving at that time. It does not matter whether the lease began before or after that
 // time. The owner's own clock is irrelevant.
 //
-// All waiting requests share one ReadIndex to renew the lease. Under traffic, the lease is renewed
-// in the background before it expires. An idle owner does not renew it.
+// All waiting requests share one ReadIndex to renew the lease. If the sequencer's clock shows real
+// time, a lease in use is renewed in the background before it expires.
 type readLease struct {
 	t       *tenure
 	current atomic.Pointer[ownership.Lease]
@@ -60,6 +60,7 @@ var errOldReading = errors.New("reading of a former sequencer")
 // observe remembers a reading of the sequencer's clock, from which the next renewal of the read
 // lease starts.
 func (k *readLease) observe(s ownership.Reading) {
+	k.t.horizon.Heard(s.SeqEpoch)
 	for {
 		old := k.seen.Load()
 		if old != nil && (s.SeqEpoch < old.SeqEpoch || (s.SeqEpoch == old.SeqEpoch && s.Reading < old.Reading+seenStep)) {
@@ -101,17 +102,6 @@ func (k *readLease) ensure(ctx context.Context, s ownership.Reading, done func(e
 	k.mu.waiting = append(k.mu.waiting, readLeaseWaiter{ctx: ctx, stamp: s, done: done})
 	k.mu.Unlock()
 	k.renew()
-}
-
-// renewWithSequencer starts a renewal that is due without waiting for the response of a local
-// sequencer. After an idle period both leases have expired, and now share one round trip.
-func (k *readLease) renewWithSequencer() {
-	if s, ok := k.t.cfg.Sequencer.LocalClock(); ok {
-		k.observe(s)
-		if !k.covers(s) {
-			k.renew()
-		}
-	}
 }
 
 // renew starts a renewal unless one is in progress.
@@ -210,7 +200,12 @@ func (k *readLease) release() (all bool) {
 // sequencer's clock. Confirm waits until the owner's read lease is valid at that time. So every
 // write of the shard up to R belongs to this epoch, or was applied before this epoch began.
 func (t *tenure) Confirm(ctx context.Context, done func(ownership.Grant, error)) {
-	t.readings.get(ctx, func(g ownership.Grant, err error) {
+	t.confirmIn(ctx, 0, done)
+}
+
+// confirmIn is like Confirm, for a request that was confirmed on arrival in a sequencer epoch.
+func (t *tenure) confirmIn(ctx context.Context, epoch uint64, done func(ownership.Grant, error)) {
+	t.readings.get(ctx, epoch, func(g ownership.Grant, err error) {
 		if err != nil {
 			done(ownership.Grant{}, err)
 			return

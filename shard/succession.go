@@ -159,6 +159,7 @@ func (t *tenure) pollWaitOut(ctx context.Context, wait *ownership.WaitOut) bool 
 		default:
 			if began.SeqEpoch != stamp.SeqEpoch {
 				began = stamp
+				continue // the next probe ends the wait, unless the clock shows real time
 			}
 			delay = min(maxProbeDelay, max(probeRetry, began.Reading+t.claim.PriorLease()-stamp.Reading))
 		}

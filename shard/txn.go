@@ -29,7 +29,7 @@ type TxnResolver interface {
 // newTxnTable connects package txn to a new tenure. It runs on the apply goroutine.
 func newTxnTable(t *tenure) *txn.Table {
 	return txn.New(txn.Env{
-		Tenure: txnTenure{t}, Ctx: t.ctx, Epoch: t.epoch,
+		Tenure: txnTenure{t}, Ctx: t.ctx, Epoch: t.epoch, Horizon: &t.horizon,
 		Pipeline: t.pipeline, Latches: t.latches, Heads: t.heads, Attachments: &t.attachments, RangeWrites: &t.rangeWrites,
 		Applied: &t.r.fsm.Txns, Forgotten: &t.r.fsm.forgotten, Resolver: t.cfg.Txns,
 		Go: t.cfg.Workers.Go, GoLookup: t.cfg.Workers.lookups.Go, Goroutines: &t.goroutines,
@@ -53,6 +53,7 @@ func (t txnTenure) HasQuorum() bool                { return t.cfg.Txns.HasQuorum
 func (t txnTenure) SampleWrite(span keyspace.Span) { t.traffic.sampleWrite([]keyspace.Span{span}) }
 
 func (t txnTenure) EnsureReadLease(ctx context.Context, s ownership.Reading, done func(error)) {
+	t.readLease.observe(s)
 	t.readLease.ensure(ctx, s, done)
 }
 

@@ -208,6 +208,9 @@ func (c *writeChain) add(w *write, err error) {
 		w.t.pipeline.Discharge(0)
 	}
 	c.out.Size += w.out.Size
+	if len(c.links) == 0 || w.req.ConfirmedIn < c.out.ConfirmedIn {
+		c.out.ConfirmedIn = w.req.ConfirmedIn
+	}
 	if err == nil && len(w.out.Txn.Effects) > 0 {
 		if invariants.Enabled {
 			w.checkLatched()
@@ -236,7 +239,7 @@ func (c *writeChain) send() {
 		}
 		return
 	}
-	t.Confirm(t.ctx, func(g ownership.Grant, err error) {
+	t.confirmIn(t.ctx, c.out.ConfirmedIn, func(g ownership.Grant, err error) {
 		if err = c.head.checkConfirmed(g, err); err != nil {
 			c.Abandon(err)
 			return

@@ -97,6 +97,8 @@ const (
 	//   - Shards record their partners in cross-shard commits, and a merge hands them over.
 	//   - The cluster state records the last recovery, and keeps the history before it.
 	//   - The cluster state records the last report of a rollback to etcd.
+	//   - Votes confirm the sequencer, and a new sequencer waits for no lease of its predecessor.
+	//   - A migration's fence changes the auth version.
 	Level11
 
 	// Oldest is the lowest compatibility level at which this build serves. It is the highest level

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -43,26 +44,27 @@ func (l *Leases) Revoke(ctx context.Context, id int64) (revision int64, err erro
 
 // Describe implements api.Leases.
 func (l *Leases) Describe(ctx context.Context, id int64) (lease.Info, error) {
-	if err := l.CheckRead(ctx); err != nil {
-		return lease.Info{}, err
+	info, err := l.Manager.Describe(ctx, id)
+	if err == nil || info.Fenced {
+		err = cmp.Or(l.checkRead(ctx, info.Fenced), err)
 	}
-	return l.Manager.Describe(ctx, id)
+	return info, err
 }
 
 // List implements api.Leases.
 func (l *Leases) List(ctx context.Context) (all []lease.Info, revision int64, err error) {
-	if err := l.CheckRead(ctx); err != nil {
+	if err := l.checkRead(ctx, true); err != nil { // the list does not show the sequencer's alarms
 		return nil, 0, err
 	}
 	return l.Manager.List(ctx)
 }
 
-// checkFence fails if a migration has blocked this cluster's writes with the fence alarm. It first
-// catches up with the cluster state, in case this member has missed the alarm. The sequencer
+// checkFence fails if a migration has blocked this cluster's writes with the fence alarm. If this
+// member has missed the alarm, the lease's owner rejects the call's auth version. The sequencer
 // rejects other writes when they request a revision. Lease grants and revocations request none, so
 // they need this check.
 func (l *Leases) checkFence(ctx context.Context) error {
-	if alarms, err := l.alarms(ctx); !hasAlarm(alarms, alarmid.Fence) {
+	if alarms, err := l.alarms(ctx, authorizedUnderFence(ctx)); !hasAlarm(alarms, alarmid.Fence) {
 		return err
 	}
 	return rpctypes.ErrGRPCCorrupt
@@ -76,7 +78,7 @@ func (l *Leases) KeepAlive(ctx context.Context, id int64) (lease.Info, error) {
 	}
 	// Check the alarms after the renewal, not before, because the renewal may have been delayed
 	// until after the cutover.
-	switch alarms, err := l.alarms(ctx); {
+	switch alarms, err := l.alarms(ctx, info.Fenced); {
 	case err != nil:
 		return lease.Info{}, err
 	case !hasAlarm(alarms, alarmid.Cutover):

@@ -64,6 +64,17 @@ func (s *Store) saveAll(updates []raftpb.Update, large [][]byte, worker uint64) 
 	return err
 }
 
+// Position returns the term that a replica has saved or is saving, and the index of the last
+// membership change that it has appended since the store was opened. It does not wait for the disk,
+// and returns zeros if the replica is not loaded.
+func (s *Store) Position(shard, replica uint64) (term, change uint64) {
+	r := s.cached(raftio.NodeInfo{ShardID: shard, ReplicaID: replica})
+	if r == nil {
+		return 0, 0
+	}
+	return r.term.Load(), r.change.Load()
+}
+
 // write holds the state of one call of SaveRaftState.
 type write struct {
 	// batch is nil while nothing has to be written.
@@ -108,6 +119,7 @@ func (s *Store) save(w *write, r *replica, u *raftpb.Update) error {
 		must = !r.mu.stored || rec.term != u.State.Term || rec.vote != u.State.Vote
 		r.mu.dirty = r.mu.dirty || must || rec.commit != u.State.Commit
 		rec.term, rec.vote, rec.commit = u.State.Term, u.State.Vote, u.State.Commit
+		r.term.Store(rec.term)
 	}
 	must = must || r.mu.dirty && commitsMembership(u) || r.mu.removal.CommittedBy(rec.commit)
 	restored := !raftpb.IsEmptySnapshot(u.Snapshot) && u.Snapshot.Index > r.mu.snapshot
@@ -141,6 +153,7 @@ func (s *Store) save(w *write, r *replica, u *raftpb.Update) error {
 			r.mu.terms.learn(e.Index, e.Term)
 			r.mu.removal.Append(e)
 			if e.Type == raftpb.ConfigChangeEntry {
+				r.change.Store(e.Index)
 				r.mu.background.membership = max(r.mu.background.membership, e.Index)
 			}
 			var err error

@@ -141,6 +141,8 @@ var _ raftio.ILogDB = (*Store)(nil)
 // replica caches what the store knows about one replica.
 type replica struct {
 	id raftio.NodeInfo
+	// term and change are the results of Position.
+	term, change atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -371,6 +373,7 @@ func (s *Store) replica(id raftio.NodeInfo) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.term.Store(r.mu.record.term)
 	r.mu.snapshot = snapshot.Index
 	r.mu.background.membership = max(r.mu.record.last, snapshot.Index)
 	r.noteSyncedLocked()

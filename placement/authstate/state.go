@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 const (
@@ -34,6 +35,8 @@ type State struct {
 	recent   []*kvdpb.AuthOutcome
 	// standby is nil unless the cluster is a standby. Proto does not include it.
 	standby *Standby
+	// fenced is set while a migration blocks the cluster. Proto does not include it.
+	fenced bool
 }
 
 var empty = &State{revision: firstRevision}
@@ -55,7 +58,21 @@ func (s *State) Version() uint64 {
 	if s.enabled {
 		version = s.revision
 	}
+	if s.fenced && s.standby == nil {
+		version |= ownership.AuthFenced
+	}
 	return s.standby.mark(version)
+}
+
+// WithFence returns the state with or without [ownership.AuthFenced] in its version. It returns s
+// itself if nothing changes.
+func (s *State) WithFence(fenced bool) *State {
+	if s.fenced == fenced {
+		return s
+	}
+	next := *s
+	next.fenced = fenced
+	return &next
 }
 
 // Secret returns the key that signs simple tokens. It must never be logged or displayed.

@@ -3,13 +3,16 @@ package clusterstate
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/proto/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // changeAuth applies a change of users and roles. Even a rejected command changes the state,
@@ -38,6 +41,16 @@ const (
 	userKind = RecordPrefix + "auth/user/"
 	roleKind = RecordPrefix + "auth/role/"
 )
+
+// markFence keeps ownership.AuthFenced in the auth version consistent with the alarms.
+func (s *State) markFence() {
+	s.Auth = s.Auth.WithFence(s.Level >= version.Level11 && Fenced(s.Alarms))
+}
+
+// Fenced reports whether the alarms include a migration's fence or cutover.
+func Fenced(alarms []*kvdpb.Alarm) bool {
+	return slices.ContainsFunc(alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Fence || a.Member == alarmid.Cutover })
+}
 
 // loadAuth decodes a storage record of the auth state into p. known is false if the record is not
 // an auth record.

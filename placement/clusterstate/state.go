@@ -126,6 +126,7 @@ func NewState() *State {
 func (s *State) Apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	res := s.apply(cmd)
 	s.dropUnretainedHistory()
+	s.markFence()
 	res.Version = s.version
 	res.CompactRevision = s.compactRevision
 	return res
@@ -393,6 +394,7 @@ func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
 		return nil, fmt.Errorf("placement state: %w", err)
 	}
 	s.Auth = s.withStandby(s.Auth)
+	s.markFence()
 	for _, m := range p.GetMembers() {
 		s.Members[m.GetId()] = m
 	}

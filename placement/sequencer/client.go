@@ -71,10 +71,6 @@ type Client struct {
 	// waiter's channel. Then the caller owns the waiter and returns it to the pool. The waiter of a
 	// canceled caller is not reused.
 	waiters sync.Pool
-	// Waiting counts the callers that are waiting for revisions, or for the current revision, on
-	// [MainLane]. While the count is above zero, new callers must queue too, even if the sequencer
-	// runs on this member. Otherwise they would overtake the waiting callers.
-	Waiting atomic.Int64
 	// roundTrip is the result of OverlapRoundTrip.
 	roundTrip atomic.Int64
 	// clock replaces time.Now in tests.
@@ -217,7 +213,6 @@ func (c *Client) enqueue(l Lane, n int64, auth uint64, sent *atomic.Bool) (*wait
 	}
 	w := c.newWaiter(n, auth, sent)
 	ls.queue = append(ls.queue, w)
-	c.countLocked(l, 1)
 	ready := c.nextLocked(l)
 	c.mu.Unlock()
 	if ready {
@@ -235,18 +230,6 @@ func (c *Client) newWaiter(n int64, auth uint64, sent *atomic.Bool) *waiter {
 	return w
 }
 
-// countLocked adds n to c.Waiting, the number of waiting callers. It does nothing unless l is
-// [MainLane].
-//
-// Subtract a caller as soon as its response is delivered, without waiting for its goroutine to run.
-// Otherwise c.Waiting would never reach zero under heavy load. That would disable the fast path
-// that calls a local sequencer directly.
-func (c *Client) countLocked(l Lane, n int) {
-	if l == MainLane {
-		c.Waiting.Add(int64(n))
-	}
-}
-
 // leave removes a canceled caller from the queue. If the caller's response has already arrived,
 // leave returns that response, and otherwise err. If the request was sent but not yet answered, the
 // revisions that are assigned to the caller are never used.
@@ -255,7 +238,6 @@ func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	ls := &c.mu.lanes[l]
 	if i := slices.Index(ls.queue, w); i >= 0 {
 		ls.queue = slices.Delete(ls.queue, i, i+1)
-		c.countLocked(l, -1)
 	}
 	c.mu.Unlock()
 	select {
@@ -551,7 +533,6 @@ func (c *Client) responseFrom(a *Response, known uint64) bool {
 // deliverLocked serves the callers of a lane's oldest message.
 func (c *Client) deliverLocked(a *Response) {
 	ls := &c.mu.lanes[a.lane]
-	c.countLocked(a.lane, -len(ls.inFlight))
 	if a.lane == MainLane {
 		c.allowReadingsLocked()
 		c.measureLocked()

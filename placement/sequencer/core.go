@@ -11,12 +11,13 @@ import (
 // SequencerCore is the sequencer's logic without a node, raft group or network, for simulations of
 // very large clusters on a virtual clock. The simulation calls its methods in the places where
 // [Node] would drive the real sequencer. Requests and responses are encoded and decoded as on the
-// wire.
+// wire. Every request counts as confirmed, as if it carried the last vote of a quorum.
 //
 // It must be used by one goroutine.
 type SequencerCore struct {
-	seq  *Sequencer
-	host SequencerHost
+	seq   *Sequencer
+	host  SequencerHost
+	epoch uint64
 	// Stats holds the same counters as on a real node.
 	Stats Counters
 	// RequestBytes and ResponseBytes count the bytes of the messages.
@@ -32,10 +33,9 @@ type SequencerHost struct {
 	// allotted is false if the request was rejected, for example because this member is not the
 	// sequencer or does not serve yet.
 	Reply func(member, number uint64, first int64, allotted bool)
-	// Renew asks the simulation to call SequencerCore.Renewal, and Extend asks it to call
-	// SequencerCore.Extension. Both are called with the core's lock held, so they must not call the
-	// core synchronously.
-	Renew, Extend func()
+	// Extend asks the simulation to call SequencerCore.Extension. It is called with the core's lock
+	// held, so it must not call the core synchronously.
+	Extend func()
 }
 
 // coreIncarnation is the incarnation (the ID of one run of a member) that every simulated member
@@ -48,7 +48,7 @@ func NewSequencerCore(member, replica, incarnation uint64, host SequencerHost) *
 	c := &SequencerCore{host: host}
 	c.seq = &Sequencer{
 		Me: Identity{member, replica, incarnation}, Clock: host.Clock, Reply: c.reply,
-		WakeRenew: host.Renew, WakeWindow: host.Extend, Stats: &c.Stats,
+		WakeWindow: host.Extend, Stats: &c.Stats,
 	}
 	return c
 }
@@ -61,7 +61,10 @@ func (c *SequencerCore) reply(to uint64, a Response) {
 }
 
 // Observe passes a newly applied cluster state to the sequencer.
-func (c *SequencerCore) Observe(v *clusterstate.View) { c.seq.Observe(v) }
+func (c *SequencerCore) Observe(v *clusterstate.View) {
+	c.epoch = v.Ownership.Epoch
+	c.seq.Observe(v)
+}
 
 // Request processes a member's request for count revisions, or for the current revision if count is
 // zero. SequencerHost.Reply delivers the response, now or later.
@@ -72,23 +75,15 @@ func (c *SequencerCore) Request(member, number uint64, count int64) error {
 	if err != nil {
 		return err
 	}
-	c.seq.Handle(member, a)
+	c.seq.Handle(member, a, c.epoch)
 	return nil
 }
 
 // Try assigns count revisions without a message, as for callers on the sequencer's own member. ok
 // is false if the request cannot be served immediately.
 func (c *SequencerCore) Try(count int64) (first int64, ok bool) {
-	g, ok, err := c.seq.Try(count, ownership.AuthExempt)
+	g, ok, err := c.seq.Try(c.epoch, count, ownership.AuthExempt)
 	return g.First, ok && err == nil
-}
-
-// Renewal starts a renewal of the sequencer's lease. Call it before a ReadIndex. Afterward, call
-// the returned function "end", and pass true if the ReadIndex succeeded. That function reports
-// whether another renewal is needed immediately. ok is false if there is nothing to renew.
-func (c *SequencerCore) Renewal() (end func(proven bool) (again bool), ok bool) {
-	r, ok := c.seq.RenewBegin()
-	return func(proven bool) bool { return c.seq.RenewEnd(r, proven) }, ok
 }
 
 // Extension returns the command that reserves more revisions for the sequencer (extends the

@@ -13,23 +13,46 @@
 //
 //	frame         content                               sender                      handler
 //	-----         -------                               ------                      -------
-//	FrameRequest      requests new revisions, the current   a member's [Client]         [Sequencer]
+//	FrameRequest  requests new revisions, the current   a member's [Client]         [Sequencer]
 //	              revision, or a clock reading
-//	FrameResponse   the result, or which member to ask    the queried member          [Client]
+//	FrameResponse the result, or which member to ask    the queried member          [Client]
 //	FrameLeave    a member's shutdown progress, or      a member that starts or     placement.Node
 //	              that it is back                       stops, to all others
 //	FrameTake     asks the receiver to lead the group   the last sequencer, to its  placement.Node
 //	              after a release                       successor
 //
+// From level 11 on, FrameVotedRequest is a request with its sender's vote. FrameVoteRequest asks a
+// voter for its vote, and FrameVote returns the vote to [Votes].
+//
 // # Guarantees
 //
-//  1. Each revision is assigned once, in increasing order. A sequencer reports revisions only while
-//     its read lease is valid, or if its ownership was confirmed after the request arrived.
+//  1. Each revision is assigned once, in increasing order. A sequencer answers a request only if
+//     it is confirmed: no successor had been elected when the request arrived in the cluster.
 //  2. No revision at or above the applied end of the window is assigned.
 //  3. A response serves only the callers that were waiting when its request was sent. A request
 //     that is sent again gets the same revisions.
 //  4. Only a process whose claim has applied, and that has given no clock reading in that epoch,
 //     responds with "not yet serving".
+//
+// # Confirmation
+//
+// A confirmed request may be answered at any later time of the same epoch, because it is concurrent
+// with everything that a successor does. No clock is involved. A ReadIndex that begins after the
+// request has arrived confirms it. From level 11 on, votes usually replace the ReadIndex:
+//
+//  1. A vote is a member's Raft term in the placement group, read after the request has arrived. A
+//     replica records a term before it sends a Raft vote in that term.
+//  2. One ReadIndex gives the sequencer a [Proof]: it owns its epoch, leads in term T, and knows the
+//     voters. A successor serves only after it has won an election in a later term.
+//  3. If a quorum of those voters, including the sequencer, votes T, that election had not been won
+//     when the request arrived. The request is then confirmed.
+//  4. The proof is void once the sequencer's term changes or it appends a membership change. It is
+//     dropped if a round times out or finds a later term. The next ReadIndex replaces it.
+//
+// A forwarded request, or a request to the sequencer, carries its sender's vote. With up to three
+// voters, that completes the quorum. All other requests share rounds of one small frame to and from
+// each voter. The connection's reader responds, without Raft's workers or the disk. The models are
+// tests/model/votes.pml and sequencer.pml.
 //
 // # Overlapping requests
 //

@@ -18,6 +18,10 @@ const (
 	FrameResponse = peerframe.SequencerResponse
 	FrameLeave    = peerframe.SequencerLeave
 	FrameTake     = peerframe.SequencerTake
+
+	FrameVoteRequest  = peerframe.SequencerVoteRequest
+	FrameVote         = peerframe.SequencerVote
+	FrameVotedRequest = peerframe.SequencerVotedRequest
 )
 
 // Lane identifies one of a member's two independent message streams to the sequencer. Requests on
@@ -42,6 +46,8 @@ type Request struct {
 	// auth is the auth version at which the callers that request revisions were authorized, or
 	// ownership.AuthExempt if they need no authorization.
 	auth uint64
+	// Term is the sender's vote, or zero. It is read each time that the message is sent.
+	Term uint64
 	// follows means that the member still waits for the response to the previous number.
 	follows bool
 }
@@ -107,6 +113,10 @@ type Leave struct {
 // epoch of the sequencer that has given up its role.
 type Take struct{ Epoch uint64 }
 
+// Vote is a member's Raft term in the placement group, read for a round of the sequencer with the
+// given incarnation. A request for a vote has no term.
+type Vote struct{ Incarnation, Round, Term uint64 }
+
 var ErrFrame = errors.New("malformed placement frame")
 
 // maxCount limits how many revisions one message may request, so that no peer can use up the
@@ -115,6 +125,9 @@ const maxCount = 1 << 24
 
 // AppendRequest encodes a request to the sequencer.
 func AppendRequest(b []byte, a *Request) []byte {
+	if a.Term != 0 {
+		b = binary.AppendUvarint(append(b, FrameVotedRequest), a.Term)
+	}
 	lane := byte(a.lane)
 	if a.follows {
 		lane = followsLane
@@ -128,9 +141,13 @@ func AppendRequest(b []byte, a *Request) []byte {
 
 // DecodeRequest decodes a request to the sequencer.
 func DecodeRequest(b []byte) (Request, error) {
-	r := reader{b: b}
+	r, term := reader{b: b}, uint64(0)
+	if len(b) > 0 && b[0] == FrameVotedRequest {
+		r.kind(FrameVotedRequest)
+		term = r.uvarint()
+	}
 	r.kind(FrameRequest)
-	a := Request{lane: Lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
+	a := Request{Term: term, lane: Lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
 	if a.lane == followsLane {
 		a.lane, a.follows = MainLane, true
 	}
@@ -221,6 +238,21 @@ func DecodeTake(b []byte) (Take, error) {
 	r.kind(FrameTake)
 	t := Take{Epoch: r.uvarint()}
 	return t, r.end()
+}
+
+// AppendVote encodes a frame of the kind FrameVoteRequest or FrameVote.
+func AppendVote(b []byte, kind byte, v Vote) []byte {
+	b = binary.AppendUvarint(append(b, kind), v.Incarnation)
+	b = binary.AppendUvarint(b, v.Round)
+	return binary.AppendUvarint(b, v.Term)
+}
+
+// DecodeVote decodes a frame of the kind FrameVoteRequest or FrameVote.
+func DecodeVote(b []byte) (Vote, error) {
+	r := reader{b: b}
+	r.byte()
+	v := Vote{Incarnation: r.uvarint(), Round: r.uvarint(), Term: r.uvarint()}
+	return v, r.end()
 }
 
 // reader parses a frame. After an error it returns zeros, and end reports the error.

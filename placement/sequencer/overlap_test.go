@@ -124,7 +124,7 @@ func TestOverlappingRequestsStayOrderedAndDenseOnLossyNetwork(t *testing.T) {
 			r.do("timer member=3")
 			r.exchange()
 		}
-		require.Zero(t, r.owner.client.Waiting.Load())
+		require.False(t, r.owner.client.mu.lanes[MainLane].busy)
 		if planned {
 			require.Equal(t, first+r.total, r.current()+1, "seed %d", seed)
 		}

@@ -1,7 +1,6 @@
 package sequencer
 
 import (
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -33,47 +32,23 @@ type readings struct {
 	// target is the member that pipelined requests go to, and epoch is the epoch in which it is the
 	// sequencer. target is 0 while pipelining is off and callers must use [MainLane].
 	target, epoch uint64
-	queue         []*waiter
-	// inFlight holds the unanswered messages, ordered by message number. count is the total number
-	// of messages sent so far.
-	inFlight []reading
-	count    uint64
-	// latency is the round-trip time of the last request that the sequencer answered.
-	latency time.Duration
-	timer   timer
+	rounds[*waiter]
 }
 
-// reading is one pipelined request for the current revision that is in flight, with the callers
-// that wait for it.
-type reading struct {
-	number  uint64
-	sent    time.Time
-	callers []*waiter
-}
-
-const (
-	// firstReading is the start of the message numbers for pipelined requests for the current
-	// revision. These requests are encoded like requests for the sequencer's clock, so only the
-	// high message number distinguishes them.
-	firstReading = 1 << 62
-	// maxReadings limits how many pipelined requests for the current revision may be in flight. The
-	// client spaces these requests evenly over one round-trip time.
-	maxReadings = 8
-	// minReadingInterval is the minimum time between two overlapping requests for the current
-	// revision. Without it, short round trips would lead to many requests that each serve only a
-	// few callers.
-	minReadingInterval = 500 * time.Microsecond
-)
+// firstReading is the start of the message numbers for pipelined requests for the current revision.
+// These requests are encoded like requests for the sequencer's clock, so only the high message
+// number distinguishes them.
+const firstReading = 1 << 62
 
 // slot returns a number that limits how many requests a member can have queued at the sequencer. A
 // new request replaces a queued request from the same member that has the same number. Messages
 // that a member may have in flight at the same time therefore get different numbers.
 func (a *Request) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
-		return uint64(lanes) + a.Number%maxReadings
+		return uint64(lanes) + a.Number%maxRounds
 	}
 	if a.follows {
-		return uint64(lanes) + maxReadings + a.Number%ownership.MaxOverlap
+		return uint64(lanes) + maxRounds + a.Number%ownership.MaxOverlap
 	}
 	return uint64(a.lane)
 }
@@ -104,23 +79,24 @@ func (c *Client) advanceReadings() {
 	now := c.now()
 	c.mu.Lock()
 	r := &c.mu.readings
-	if len(r.inFlight) > 0 && now.Sub(r.inFlight[0].sent) >= c.RetryAfter {
+	if r.overdue(now, c.RetryAfter) {
 		c.mu.Unlock()
 		c.Stats.Resent.Add(1)
 		c.stopReadings()
 		return
 	}
 	target, number := r.target, uint64(0)
-	if due, ok := r.nextSend(); ok && !due.After(now) {
-		for _, w := range r.queue {
+	if callers := r.begin(now); callers != nil {
+		for _, w := range callers {
 			w.markSent()
 		}
-		r.count++
 		number = firstReading + r.count
-		r.inFlight, r.queue = append(r.inFlight, reading{number: number, sent: now, callers: r.queue}), nil
 		c.Stats.Messages.Add(1)
 	}
-	c.armReadingsLocked(now)
+	if r.timer == nil {
+		r.timer = c.NewTimer(c.advanceReadings)
+	}
+	r.arm(now, c.RetryAfter)
 	c.mu.Unlock()
 	if number == 0 {
 		return
@@ -130,49 +106,14 @@ func (c *Client) advanceReadings() {
 	}
 }
 
-// nextSend returns when to send the request for the queued callers. ok is false if no caller is
-// queued, or if maxReadings requests are already in flight.
-func (r *readings) nextSend() (due time.Time, ok bool) {
-	n := len(r.inFlight)
-	if n > 0 {
-		due = r.inFlight[n-1].sent.Add(max(r.latency/maxReadings, minReadingInterval))
-	}
-	return due, len(r.queue) > 0 && n < maxReadings
-}
-
-// armReadingsLocked sets the timer to fire when the next pipelined request is due, or when the
-// oldest request in flight times out, whichever comes first.
-func (c *Client) armReadingsLocked(now time.Time) {
-	r := &c.mu.readings
-	if len(r.inFlight) == 0 {
-		r.stopTimer()
-		return
-	}
-	wait := r.inFlight[0].sent.Add(c.RetryAfter).Sub(now)
-	if due, ok := r.nextSend(); ok {
-		wait = min(wait, due.Sub(now))
-	}
-	if r.timer == nil {
-		r.timer = c.NewTimer(c.advanceReadings)
-	}
-	r.timer.Reset(wait)
-}
-
-func (r *readings) stopTimer() {
-	if r.timer != nil {
-		r.timer.Stop()
-	}
-}
-
 // handleReadingResponse processes the response to a pipelined current-revision request. The
 // response also serves the callers of all earlier requests that are still in flight.
 func (c *Client) handleReadingResponse(a *Response) {
 	now := c.now()
 	c.mu.Lock()
 	r := &c.mu.readings
-	i := slices.IndexFunc(r.inFlight, func(m reading) bool { return m.number == a.number })
 	switch {
-	case i < 0 || a.incarnation != c.Incarnation:
+	case a.incarnation != c.Incarnation || !r.running(a.number-firstReading):
 		c.mu.Unlock()
 		c.Stats.Late.Add(1)
 		return
@@ -181,13 +122,9 @@ func (c *Client) handleReadingResponse(a *Response) {
 		c.stopReadings()
 		return
 	}
-	r.latency = now.Sub(r.inFlight[i].sent)
-	for _, m := range r.inFlight[:i+1] {
-		for _, w := range m.callers {
-			w.done <- a.outcomeFor(w)
-		}
+	for _, w := range r.finish(a.number-firstReading, now) {
+		w.done <- a.outcomeFor(w)
 	}
-	r.inFlight = slices.Delete(r.inFlight, 0, i+1)
 	c.mu.Unlock()
 	c.advanceReadings()
 }
@@ -205,14 +142,7 @@ func (c *Client) stopReadingsIf(obsolete func(member, epoch uint64) bool) {
 		c.mu.Unlock()
 		return
 	}
-	before := len(main.queue)
-	for _, m := range r.inFlight {
-		main.queue = append(main.queue, m.callers...)
-	}
-	main.queue = append(main.queue, r.queue...)
-	c.countLocked(MainLane, len(main.queue)-before)
-	r.target, r.queue, r.inFlight = 0, nil, nil
-	r.stopTimer()
+	r.target, main.queue = 0, append(main.queue, r.abort()...)
 	ready := c.nextLocked(MainLane)
 	c.mu.Unlock()
 	if ready {

@@ -129,7 +129,7 @@ func TestLossyNetworkCausesNoStaleReadsOrRevisionGaps(t *testing.T) {
 			require.Equal(t, first+int64(i), revision, "seed %d", seed)
 		}
 		for _, m := range r.members {
-			require.Zero(t, m.client.Waiting.Load())
+			require.False(t, m.client.mu.lanes[MainLane].busy)
 			readings += m.client.mu.readings.count
 		}
 	}

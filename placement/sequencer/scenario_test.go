@@ -32,6 +32,9 @@ type scenario struct {
 	out     []string
 	// authChanges counts the commands that changed auth.
 	authChanges uint64
+	// votes means that each request carries the last vote of a quorum. epoch is the committed one.
+	votes bool
+	epoch uint64
 }
 
 type scenarioMember struct {
@@ -48,7 +51,7 @@ type scenarioMember struct {
 	// wire holds frames to this member, in order of arrival.
 	wire    []scenarioFrame
 	callers []*scenarioCaller
-	renewal renewal
+	rounds  []Round
 	// late is an ExtendWindow proposal whose outcome the sequencer does not know. The scenario
 	// command "late" applies it.
 	late  *kvdpb.ExtendWindow
@@ -73,11 +76,11 @@ type noopTimer struct{}
 func (noopTimer) Reset(time.Duration) bool { return false }
 func (noopTimer) Stop() bool               { return false }
 
-func newScenario(t *testing.T, members int, quorum bool) *scenario {
-	s := &scenario{t: t}
+func newScenario(t *testing.T, members int, votes bool) *scenario {
+	s := &scenario{t: t, votes: votes}
 	for i := range members {
 		m := &scenarioMember{s: s, id: uint64(i) + 1, wants: map[string]bool{}, broken: map[uint64]bool{}, clock: time.Duration(i+1) * time.Hour}
-		m.restart(quorum)
+		m.restart()
 		s.members = append(s.members, m)
 	}
 	s.append(1, testInit(t, members))
@@ -85,7 +88,7 @@ func newScenario(t *testing.T, members int, quorum bool) *scenario {
 }
 
 // restart discards the member's in-memory state and gives it a new incarnation.
-func (m *scenarioMember) restart(quorum bool) {
+func (m *scenarioMember) restart() {
 	incarnation := uint64(10)
 	if m.client != nil {
 		incarnation = m.client.Incarnation + 1
@@ -93,11 +96,11 @@ func (m *scenarioMember) restart(quorum bool) {
 	m.state, m.at, m.callers, m.wire = clusterstate.NewState(), 0, nil, nil
 	m.view = m.state.View(nil, 0)
 	m.seq = &Sequencer{
-		Me: Identity{m.id, m.id, incarnation}, Quorum: quorum, Stats: &m.stats,
-		Clock:      func() time.Duration { return m.clock },
-		Reply:      m.reply,
-		WakeRenew:  func() { m.wants["renew"] = true },
-		WakeWindow: func() { m.wants["window"] = true },
+		Me: Identity{m.id, m.id, incarnation}, Stats: &m.stats,
+		Clock:       func() time.Duration { return m.clock },
+		Reply:       m.reply,
+		WakeConfirm: func() { m.wants["confirm"] = true },
+		WakeWindow:  func() { m.wants["window"] = true },
 	}
 	m.client = &Client{
 		Me: m.id, Incarnation: incarnation, Stats: &m.stats, Closed: make(chan struct{}),
@@ -105,7 +108,7 @@ func (m *scenarioMember) restart(quorum bool) {
 		clock: func() time.Time { return time.Unix(0, 0).Add(m.clock) },
 		Post: func(to uint64, a Request) (Response, bool, error) {
 			if to == m.id {
-				out, now := m.seq.Take(to, a)
+				out, now := m.seq.Take(to, a, m.voted())
 				return out, now, nil
 			}
 			return Response{}, false, m.send(to, AppendRequest(nil, &a))
@@ -117,6 +120,14 @@ func (m *scenarioMember) restart(quorum bool) {
 			return m.view.Ownership.Member, m.view.Ownership.Epoch
 		},
 	}
+}
+
+// voted returns the epoch in which a vote confirms a request that arrives now, or zero.
+func (m *scenarioMember) voted() uint64 {
+	if !m.s.votes || m.view.Ownership.Epoch != m.s.epoch {
+		return 0
+	}
+	return m.s.epoch
 }
 
 func (m *scenarioMember) reply(to uint64, a Response) {
@@ -171,6 +182,7 @@ func (s *scenario) append(by uint64, c any) *kvdpb.PlacementResult {
 		require.NoError(s.t, proto.Unmarshal(b, c))
 		res = oracle.Apply(c)
 	}
+	s.epoch = oracle.Own.Epoch
 	for _, m := range s.members {
 		if !m.paused {
 			m.apply()
@@ -179,8 +191,8 @@ func (s *scenario) append(by uint64, c any) *kvdpb.PlacementResult {
 	return res
 }
 
-func readingString(s ownership.Reading, base time.Duration) string {
-	out := fmt.Sprintf("epoch=%d reading=%v map=%d compact=%d", s.SeqEpoch, s.Reading-base, s.MapVersion, s.CompactRevision)
+func readingString(s ownership.Reading) string {
+	out := fmt.Sprintf("epoch=%d reading=%v map=%d compact=%d", s.SeqEpoch, s.Reading, s.MapVersion, s.CompactRevision)
 	if s.AuthVersion != 0 {
 		out += fmt.Sprintf(" auth=%d", s.AuthVersion)
 	}
@@ -223,17 +235,10 @@ func (s *scenario) collect() {
 					s.say("%s: %v", c.name, o.err)
 					return true
 				}
-				owner := s.member(1)
-				for _, m := range s.members {
-					if m.seq.mu.epoch == o.grant.Reading.SeqEpoch && m.seq.mu.phase != Idle {
-						owner = m
-					}
-				}
-				base := time.Duration(owner.id) * time.Hour
 				if c.w.n == 0 {
-					s.say("%s: current %d, %s", c.name, o.grant.First, readingString(o.grant.Reading, base))
+					s.say("%s: current %d, %s", c.name, o.grant.First, readingString(o.grant.Reading))
 				} else {
-					s.say("%s: %d to %d, %s", c.name, o.grant.First, o.grant.First+c.w.n-1, readingString(o.grant.Reading, base))
+					s.say("%s: %d to %d, %s", c.name, o.grant.First, o.grant.First+c.w.n-1, readingString(o.grant.Reading))
 				}
 				return true
 			default:
@@ -267,7 +272,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			s.say("may not serve: phase %d, %v to wait", ph, remaining)
 			break
 		}
-		begin, epoch := m.clock, m.view.Ownership.Epoch
+		epoch := m.view.Ownership.Epoch
 		// Most scenarios do not test the reservation of revisions, so the sequencer starts with
 		// some revisions already reserved.
 		end := m.view.WindowEnd
@@ -277,8 +282,6 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		res := s.append(id, &kvdpb.PlacementServing{Epoch: epoch, WindowEnd: end})
 		if res.Rejection != kvdpb.PlacementResult_NONE {
 			s.say("rejected: %s", res.Reason)
-		} else if !d.HasArg("lost") {
-			m.seq.Proposed(epoch, begin)
 		}
 	case "release":
 		rel, ok := m.seq.Close()
@@ -293,7 +296,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			}
 		}
 	case "crash":
-		m.restart(m.seq.Quorum)
+		m.restart()
 		m.apply()
 	case "pause":
 		m.paused = true
@@ -344,11 +347,13 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		d.ScanArgs(s.t, "n", &n)
 		var auth uint64
 		d.MaybeScanArgs(s.t, "auth", &auth)
-		switch g, ok, err := m.seq.Try(n, auth); {
+		epoch := m.voted()
+		d.MaybeScanArgs(s.t, "confirmed", &epoch)
+		switch g, ok, err := m.seq.Try(epoch, n, auth); {
 		case err != nil:
 			s.say("%v", err)
 		case ok:
-			s.say("%d, %s", g.First, readingString(g.Reading, time.Duration(id)*time.Hour))
+			s.say("%d, %s", g.First, readingString(g.Reading))
 		default:
 			s.say("no")
 		}
@@ -387,7 +392,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			}
 			if f.frame[0] == FrameRequest {
 				a, _ := DecodeRequest(f.frame)
-				m.seq.Handle(f.from, a)
+				m.seq.Handle(f.from, a, m.voted())
 			} else {
 				a, _ := DecodeResponse(f.frame)
 				m.client.HandleResponse(&a)
@@ -405,16 +410,18 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			m.client.resend(l)
 		}
 		m.client.advanceReadings()
-	case "renew-begin":
-		var ok bool
-		if m.renewal, ok = m.seq.RenewBegin(); !ok {
-			s.say("nothing to renew")
+	case "votes":
+		s.votes = d.HasArg("on")
+	case "confirm-begin":
+		if r, ok := m.seq.ConfirmBegin(); ok {
+			m.rounds = append(m.rounds, r)
+		} else {
+			s.say("nothing to confirm")
 		}
-		delete(m.wants, "renew")
-	case "renew-end":
-		if m.seq.RenewEnd(m.renewal, !d.HasArg("failed")) {
-			s.say("again")
-		}
+		delete(m.wants, "confirm")
+	case "confirm-end":
+		m.seq.ConfirmEnd(m.rounds[0], !d.HasArg("failed"))
+		m.rounds = m.rounds[1:]
 	case "extend", "retreat":
 		var cmd *kvdpb.ExtendWindow
 		var ok bool
@@ -498,9 +505,9 @@ func (s *scenario) run(d *datadriven.TestData) string {
 			}
 		}
 		slices.Sort(wants)
-		s.say("%s epoch=%d next=%d limit=%d leased=%v parked=%d wants=[%s]",
+		s.say("%s epoch=%d next=%d limit=%d parked=%d wants=[%s]",
 			[...]string{"idle", "claimed", "serving", "closed"}[q.phase], q.epoch, q.next, q.limit,
-			m.seq.leasedLocked(m.clock), len(q.parked), strings.Join(wants, " "))
+			len(q.parked), strings.Join(wants, " "))
 	default:
 		d.Fatalf(s.t, "unknown command %s", d.Cmd)
 	}
@@ -517,7 +524,7 @@ func TestSequencerAndClientMatchDataDrivenScenarios(t *testing.T) {
 				if d.HasArg("members") {
 					d.ScanArgs(t, "members", &members)
 				}
-				s = newScenario(t, members, d.HasArg("quorum"))
+				s = newScenario(t, members, !d.HasArg("no-votes"))
 				return "ok\n"
 			}
 			s.t = t

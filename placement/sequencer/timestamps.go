@@ -22,6 +22,8 @@ func (s *Sequencer) timestampLocked() {
 		all = all[:n-1]
 	} else if n == maxTimestamps {
 		all = slices.Delete(all, 0, 1)
+	} else if n == 0 {
+		s.WakeTimestamps()
 	}
 	s.mu.timestamps = append(all, m)
 }

@@ -278,7 +278,11 @@ type LeaseCall struct {
 	Repeated bool `protobuf:"varint,15,opt,name=repeated,proto3" json:"repeated,omitempty"`
 	// auth is the auth version under which the gateway authorized the client. If it is set and
 	// differs from the sequencer's, the call fails without any effect.
-	Auth          *uint64 `protobuf:"varint,17,opt,name=auth,proto3,oneof" json:"auth,omitempty"`
+	Auth *uint64 `protobuf:"varint,17,opt,name=auth,proto3,oneof" json:"auth,omitempty"`
+	// voter is the member that forwards the call, and vote_term is its vote (see package sequencer).
+	// Since level 11.
+	Voter         uint64 `protobuf:"varint,18,opt,name=voter,proto3" json:"voter,omitempty"`
+	VoteTerm      uint64 `protobuf:"varint,19,opt,name=vote_term,json=voteTerm,proto3" json:"vote_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +461,20 @@ func (x *LeaseCall) GetRepeated() bool {
 func (x *LeaseCall) GetAuth() uint64 {
 	if x != nil && x.Auth != nil {
 		return *x.Auth
+	}
+	return 0
+}
+
+func (x *LeaseCall) GetVoter() uint64 {
+	if x != nil {
+		return x.Voter
+	}
+	return 0
+}
+
+func (x *LeaseCall) GetVoteTerm() uint64 {
+	if x != nil {
+		return x.VoteTerm
 	}
 	return 0
 }
@@ -858,7 +876,9 @@ type LeaseAnswer struct {
 	More bool `protobuf:"varint,5,opt,name=more,proto3" json:"more,omitempty"`
 	// end is set for list and attached. It is the end of the part of the span that the response
 	// covers.
-	End           []byte `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
+	End []byte `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
+	// fenced means that the sequencer knew of a migration's fence or cutover. Since level 11.
+	Fenced        bool `protobuf:"varint,7,opt,name=fenced,proto3" json:"fenced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -935,6 +955,13 @@ func (x *LeaseAnswer) GetEnd() []byte {
 	return nil
 }
 
+func (x *LeaseAnswer) GetFenced() bool {
+	if x != nil {
+		return x.Fenced
+	}
+	return false
+}
+
 // LeaseInfo is the current state of a lease at its owner.
 type LeaseInfo struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1009,7 +1036,7 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12$\n" +
 	"\x03set\x18\x03 \x03(\v2\x12.kvdpb.LeaseRecordR\x03set\x12\x12\n" +
-	"\x04drop\x18\x04 \x03(\x03R\x04drop\"\xdc\x04\n" +
+	"\x04drop\x18\x04 \x03(\x03R\x04drop\"\x8f\x05\n" +
 	"\tLeaseCall\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12)\n" +
 	"\x05grant\x18\x02 \x01(\v2\x11.kvdpb.LeaseGrantH\x00R\x05grant\x12\x1f\n" +
@@ -1029,7 +1056,9 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\arevoker\x18\r \x01(\fR\arevoker\x12\x19\n" +
 	"\x05nonce\x18\x0e \x01(\x04H\x01R\x05nonce\x88\x01\x01\x12\x1a\n" +
 	"\brepeated\x18\x0f \x01(\bR\brepeated\x12\x17\n" +
-	"\x04auth\x18\x11 \x01(\x04H\x02R\x04auth\x88\x01\x01B\x06\n" +
+	"\x04auth\x18\x11 \x01(\x04H\x02R\x04auth\x88\x01\x01\x12\x14\n" +
+	"\x05voter\x18\x12 \x01(\x04R\x05voter\x12\x1b\n" +
+	"\tvote_term\x18\x13 \x01(\x04R\bvoteTermB\x06\n" +
 	"\x04stepB\b\n" +
 	"\x06_nonceB\a\n" +
 	"\x05_auth\"a\n" +
@@ -1052,14 +1081,15 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\rLeaseAttached\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12$\n" +
 	"\x04span\x18\x02 \x01(\v2\x10.kvdpb.LeaseSpanR\x04span\x12\x14\n" +
-	"\x05fence\x18\x03 \x01(\bR\x05fence\"\xa7\x01\n" +
+	"\x05fence\x18\x03 \x01(\bR\x05fence\"\xbf\x01\n" +
 	"\vLeaseAnswer\x12\x18\n" +
 	"\afailure\x18\x01 \x01(\fR\afailure\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12(\n" +
 	"\x06leases\x18\x03 \x03(\v2\x10.kvdpb.LeaseInfoR\x06leases\x12\x12\n" +
 	"\x04keys\x18\x04 \x03(\fR\x04keys\x12\x12\n" +
 	"\x04more\x18\x05 \x01(\bR\x04more\x12\x10\n" +
-	"\x03end\x18\x06 \x01(\fR\x03end\"Z\n" +
+	"\x03end\x18\x06 \x01(\fR\x03end\x12\x16\n" +
+	"\x06fenced\x18\a \x01(\bR\x06fenced\"Z\n" +
 	"\tLeaseInfo\x12*\n" +
 	"\x06record\x18\x01 \x01(\v2\x12.kvdpb.LeaseRecordR\x06record\x12!\n" +
 	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs26\n" +

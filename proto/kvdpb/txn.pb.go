@@ -1560,8 +1560,10 @@ type PartStage struct {
 	// packed_participants is as in Prepared. b92cf3ee sends it only if the shard has replied with
 	// accepts_packed.
 	PackedParticipants []byte `protobuf:"bytes,6,opt,name=packed_participants,json=packedParticipants,proto3" json:"packed_participants,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// sequencer_epoch is the epoch of the sequencer that assigned the revisions.
+	SequencerEpoch uint64 `protobuf:"varint,7,opt,name=sequencer_epoch,json=sequencerEpoch,proto3" json:"sequencer_epoch,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PartStage) Reset() {
@@ -1634,6 +1636,13 @@ func (x *PartStage) GetPackedParticipants() []byte {
 		return x.PackedParticipants
 	}
 	return nil
+}
+
+func (x *PartStage) GetSequencerEpoch() uint64 {
+	if x != nil {
+		return x.SequencerEpoch
+	}
+	return 0
 }
 
 // PartProbe checks that the shard can take part in a commit group. It also registers the shard with
@@ -2395,8 +2404,10 @@ type PartReply struct {
 	// accepts_packed, in the reply to a PartAcquire, means that the shard's part may have
 	// packed_participants. It is always set, and only b92cf3ee reads it.
 	AcceptsPacked bool `protobuf:"varint,28,opt,name=accepts_packed,json=acceptsPacked,proto3" json:"accepts_packed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// sequencer_epoch is the epoch whose confirmations the owner admits (ownership.Horizon), or 0.
+	SequencerEpoch uint64 `protobuf:"varint,29,opt,name=sequencer_epoch,json=sequencerEpoch,proto3" json:"sequencer_epoch,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PartReply) Reset() {
@@ -2532,6 +2543,13 @@ func (x *PartReply) GetAcceptsPacked() bool {
 		return x.AcceptsPacked
 	}
 	return false
+}
+
+func (x *PartReply) GetSequencerEpoch() uint64 {
+	if x != nil {
+		return x.SequencerEpoch
+	}
+	return 0
 }
 
 // PartValue is a key's newest version; version 0 says that the key does not exist.
@@ -2745,14 +2763,15 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x04FULL\x10\x01\x12\v\n" +
 	"\aBLOCKED\x10\x02\x12\x10\n" +
 	"\fUNREGISTERED\x10\x03\x12\b\n" +
-	"\x04LOST\x10\x04\"\xf1\x01\n" +
+	"\x04LOST\x10\x04\"\x9a\x02\n" +
 	"\tPartStage\x12\x16\n" +
 	"\x06anchor\x18\x01 \x01(\fR\x06anchor\x122\n" +
 	"\fparticipants\x18\x02 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12+\n" +
 	"\x06writes\x18\x03 \x01(\v2\x13.kvdpb.StagedWritesR\x06writes\x12\"\n" +
 	"\ftransactions\x18\x04 \x01(\rR\ftransactions\x12\x16\n" +
 	"\x06joined\x18\x05 \x01(\rR\x06joined\x12/\n" +
-	"\x13packed_participants\x18\x06 \x01(\fR\x12packedParticipants\"#\n" +
+	"\x13packed_participants\x18\x06 \x01(\fR\x12packedParticipants\x12'\n" +
+	"\x0fsequencer_epoch\x18\a \x01(\x04R\x0esequencerEpoch\"#\n" +
 	"\tPartProbe\x12\x16\n" +
 	"\x06leases\x18\x01 \x03(\x03R\x06leases\"8\n" +
 	"\n" +
@@ -2801,7 +2820,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\n" +
 	"PartForget\x12\x12\n" +
 	"\x04lazy\x18\x01 \x01(\bR\x04lazy\"\v\n" +
-	"\tPartTouch\"\xa7\x04\n" +
+	"\tPartTouch\"\xd0\x04\n" +
 	"\tPartReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\x12\x12\n" +
@@ -2819,7 +2838,8 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04busy\x18\x1a \x01(\bR\x04busy\x12%\n" +
 	"\x0emissing_leases\x18\x1b \x03(\x03R\rmissingLeases\x12%\n" +
-	"\x0eaccepts_packed\x18\x1c \x01(\bR\racceptsPacked\">\n" +
+	"\x0eaccepts_packed\x18\x1c \x01(\bR\racceptsPacked\x12'\n" +
+	"\x0fsequencer_epoch\x18\x1d \x01(\x04R\x0esequencerEpoch\">\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\r\n" +
 	"\tCOMMITTED\x10\x01\x12\v\n" +

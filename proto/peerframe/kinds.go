@@ -9,6 +9,11 @@ const (
 	SequencerLeave    = 0x03 // reports the progress of the sender's shutdown
 	SequencerTake     = 0x04 // asks the receiver to lead the placement group
 
+	// Frames with votes, since level 11. Their layouts are in the same file.
+	SequencerVoteRequest  = 0x05 // asks for the receiver's term in the placement group
+	SequencerVote         = 0x06 // returns that term
+	SequencerVotedRequest = 0x07 // a SequencerRequest that is prefixed with the sender's term
+
 	// Frames of the router. Their layouts are in router/link/frame.go.
 	RouterRequest           = 0x10 // a client request or a step of a cross-shard transaction
 	RouterReply             = 0x11 // carries the response or an error

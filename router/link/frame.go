@@ -51,12 +51,13 @@ const (
 	flagAuth
 	flagToFollower
 	flagGets
+	flagVote // since level 11
 )
 
 // RequestFrame is a client's request on its way to the owner.
 //
 //	kind[1] id[8] op[1] flags[1] shard timeout_ms [read_rev stamp] [parent[25]] [auth]
-//	[gets[1]] protobuf
+//	[gets[1]] [vote] protobuf
 //
 // Numbers without a size are varints.
 type RequestFrame struct {
@@ -68,6 +69,8 @@ type RequestFrame struct {
 	ToFollower bool
 	// Gets is shard.Request.Gets.
 	Gets uint8
+	// Vote is the sender's vote (see package sequencer), or zero.
+	Vote uint64
 	// Timeout is the time that remains until the request times out at the gateway. 0 means no
 	// limit.
 	Timeout time.Duration
@@ -110,6 +113,9 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	if f.Gets != 0 {
 		flags |= flagGets
 	}
+	if f.Vote != 0 {
+		flags |= flagVote
+	}
 	b = append(b, byte(f.Op), flags)
 	b = binary.AppendUvarint(b, f.Shard)
 	b = binary.AppendUvarint(b, uint64(max(f.Timeout, 0)/time.Millisecond))
@@ -129,6 +135,9 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	}
 	if f.Gets != 0 {
 		b = append(b, f.Gets)
+	}
+	if f.Vote != 0 {
+		b = binary.AppendUvarint(b, f.Vote)
 	}
 	return append(b, f.Body...)
 }
@@ -201,7 +210,10 @@ func DecodeRequestFrame(b []byte) (f RequestFrame, err error) {
 	if flags&flagGets != 0 {
 		f.Gets = r.byte()
 	}
-	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth|flagToFollower|flagGets) != 0 {
+	if flags&flagVote != 0 {
+		f.Vote = r.uvarint()
+	}
+	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth|flagToFollower|flagGets|flagVote) != 0 {
 		r.bad = true
 	}
 	f.Body = r.b

@@ -273,3 +273,6 @@ func (l *Link) Stats() Stats {
 	defer l.mu.Unlock()
 	return Stats{Calls: l.mu.next - l.first, InFlight: len(l.mu.calls), Serving: len(l.mu.served), Draining: l.mu.refuses}
 }
+
+// Member returns the peer.
+func (l *Link) Member() uint64 { return l.member }

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/feature/tenant/groups"
 	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/multiraft"
@@ -85,7 +84,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	c.openEventLog()
 	cfg := placement.Config{
 		Member: c.Identity.Member, Replica: replica, Incarnation: c.Identity.Incarnation,
-		Raft: c.Groups.Placement(), ReadMode: placement.ReadLease, Election: c.Config.ElectionTimeout,
+		Raft: c.Groups.Placement(), Election: c.Config.ElectionTimeout,
 		Open: func() (clusterstate.Storage, error) { return placement.NewStorage(store), nil },
 		Conn: func(to uint64) (grpc.ClientConnInterface, error) { return c.Calls.To(to), nil },
 		Send: c.send, Alive: c.Alive, Accepts: c.hooks.acceptsSequencer, Removal: c.hooks.checkRemoval,
@@ -101,16 +100,12 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		cfg.Voters = func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) }
 	} else {
 		cfg.RecordLateMembers = func([]uint64) error { return nil }
-		cfg.RenewalSlots = c.Host.RenewalSlots
 		// A tenant removes its member on a host that has been down for long, but that host may
 		// return.
 		cfg.MayReturn = func(member uint64) bool {
 			_, down := c.HostCluster.Absences()[clusterstate.TenantMemberOf(c.Tenant(), member).GetHost()]
 			return down
 		}
-	}
-	if c.Config.ReadMode == config.ReadModeQuorum {
-		cfg.ReadMode = placement.ReadQuorum
 	}
 	if c.Identity.Bootstrap != nil {
 		cfg.Init = c.initialState()

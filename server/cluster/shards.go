@@ -31,7 +31,7 @@ func (c *Cluster) openShards() (err error) {
 	c.openFitness()
 	c.Router = router.New(router.Config{
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
-		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember, SequencerClaimed: c.Placement.SequencerClaimed,
+		Sequencer: c.Placement, Votes: c.Placement, SequencerMember: c.Placement.SequencerMember, SequencerClaimed: c.Placement.SequencerClaimed,
 		Mesh: c.Mesh, RequestConn: c.QueryConn, Connected: c.connected, Near: state.zoneReplicas, Quarantined: c.Quarantined,
 		Members: func() []*kvdpb.Member { return state.View().Members }, Report: c.Reports.Request,
 		AuthOff: c.Auth.Off, NoCapacity: capacity.localRefusal, Standby: state.standby,

@@ -49,8 +49,6 @@ type Host struct {
 	// Heads caches the newest version of keys. Responses is the memory budget for large responses.
 	Heads     *shard.Heads
 	Responses *memlimit.Capacity
-	// RenewalSlots is placement.Config.RenewalSlots for all tenants.
-	RenewalSlots chan struct{}
 	// Admission shares the CPUs between the tenants.
 	Admission *admission.Host
 	// Shares tells the balancers which cluster causes the load of this process.
@@ -88,15 +86,11 @@ type status struct {
 	abort context.CancelCauseFunc
 }
 
-// maxRenewingTenants limits how many tenants keep their sequencer's lease valid between writes.
-// Each costs five quorum rounds per second, and cannot sleep meanwhile.
-const maxRenewingTenants = 8
-
 // Open opens the process-wide resources: the data directory, storage engine, peer port and Raft
 // log. If the host fails, it calls abort, which must cancel ctx. Until Started is called, canceling
 // ctx also fails the writes that are waiting for disk space.
 func Open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc) (*Host, error) {
-	h := &Host{Config: cfg, status: status{failed: make(chan error, 1), abort: abort}, RenewalSlots: make(chan struct{}, maxRenewingTenants)}
+	h := &Host{Config: cfg, status: status{failed: make(chan error, 1), abort: abort}}
 	h.Log = cmp.Or(cfg.Logger, zap.NewNop())
 	// The peer port opens before the Raft log, so that a port conflict is reported early.
 	for _, step := range []func(context.Context) error{

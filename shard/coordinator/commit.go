@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 func (g *group) confirm() error {
 	ctx, cancel := context.WithTimeout(g.ctx, g.c.cfg.Timeout)
 	defer cancel()
-	grant, err := g.c.cfg.Sequencer.Current(ctx)
+	grant, err := g.requestRevisions(ctx, 0)
 	if auth := g.txns[0].Auth; err == nil && auth != grant.Reading.AuthVersion && auth != ownership.AuthExempt {
 		err = ownership.ErrOldAuth
 	}
@@ -50,6 +51,22 @@ func (g *group) confirm() error {
 	return nil
 }
 
+// requestRevisions gets n revisions, or the current revision if n is zero. That needs no quorum round
+// if all transactions were confirmed in a sequencer epoch that all owners admit.
+func (g *group) requestRevisions(ctx context.Context, n int) (ownership.Grant, error) {
+	s, epoch, auth := g.c.cfg.Sequencer, g.txns[0].ConfirmedIn, g.txns[0].Auth
+	if epoch != 0 && !slices.ContainsFunc(g.txns, func(x *txn) bool { return x.ConfirmedIn != epoch }) &&
+		!slices.ContainsFunc(g.shards, func(p *participant) bool { return p.reply.SequencerEpoch != epoch }) {
+		if grant, ok, err := s.TryConfirmed(epoch, n, auth); ok {
+			return grant, err
+		}
+	}
+	if n == 0 {
+		return s.Current(ctx)
+	}
+	return s.Allocate(ctx, n, auth)
+}
+
 // abandon releases the shards of a group that has staged nothing, and returns its clients' error.
 func (g *group) abandon(cause error) error {
 	for _, p := range g.shards {
@@ -65,13 +82,13 @@ func (g *group) abandon(cause error) error {
 func (g *group) commit() error {
 	ctx, cancel := context.WithTimeout(g.ctx, 2*g.c.cfg.Timeout)
 	defer cancel()
-	grant, err := g.c.cfg.Sequencer.Allocate(ctx, g.revisions.Count, g.txns[0].Auth)
+	grant, err := g.requestRevisions(ctx, g.revisions.Count)
 	if err != nil {
 		return g.abandon(err)
 	}
 	g.revisions.First = grant.First
 	outcomes := make(chan outcome, len(g.shards))
-	g.stage(ctx, outcomes)
+	g.stage(ctx, grant.Reading.SeqEpoch, outcomes)
 	// If an owner has failed, the others may finish the group long before this member finds out.
 	defer time.AfterFunc(g.c.stallTimeout(), g.free).Stop()
 	for range g.shards {
@@ -111,11 +128,11 @@ const (
 )
 
 // stage sends each shard its part. outcomes gets at most one element per shard.
-func (g *group) stage(ctx context.Context, outcomes chan<- outcome) {
+func (g *group) stage(ctx context.Context, sequencerEpoch uint64, outcomes chan<- outcome) {
 	list := g.packParticipants()
 	g.remoteFirst(func(p *participant) {
 		m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Stage{Stage: &kvdpb.PartStage{
-			Anchor: p.reply.FirstKey, PackedParticipants: list,
+			Anchor: p.reply.FirstKey, PackedParticipants: list, SequencerEpoch: sequencerEpoch,
 			Transactions: uint32(p.used), Joined: uint32(len(p.joined)),
 			Writes: &kvdpb.StagedWrites{
 				FirstRevision: g.revisions.First, LastRevision: g.lastRevision(), Batch: p.encode(g.revisions),

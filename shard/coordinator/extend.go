@@ -38,7 +38,7 @@ func (g *group) extendShard(p *participant) {
 	step := &kvdpb.PartExtend{Txns: p.request[len(p.reply.Txns):]}
 	m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Extend{Extend: step}}
 	if reply, err := g.call(g.ctx, p.owner, m); err == nil {
-		p.reply.Txns = append(p.reply.Txns, reply.Txns...)
+		p.reply.Txns, p.reply.SequencerEpoch = append(p.reply.Txns, reply.Txns...), reply.SequencerEpoch
 	}
 	// After an error, the added transactions wait for the next group.
 	for len(p.reply.Txns) < len(p.request) {

@@ -137,7 +137,7 @@ func (s *Lessor) Confirm(ctx context.Context, spans []keyspace.Span, answer *kvd
 	if err != nil {
 		return err
 	}
-	answer.Revision = g.First
+	answer.Revision, answer.Fenced = g.First, g.Reading.AuthVersion&ownership.AuthFenced != 0
 	return s.env.Serveable(spans)
 }
 

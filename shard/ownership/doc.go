@@ -28,6 +28,26 @@
 // its claim applied, which is after the ReadIndex that started this lease. So no other owner was
 // serving when the revision was given, and a successor's later writes have larger revisions.
 //
+// # The clock is logical
+//
+// These rules need only a clock that never goes back. So the sequencer's clock stands still, except
+// that each probe of a new owner advances it by the duration of a lease. A failover therefore waits
+// for two round trips to the sequencer, and owners renew their leases only after a failover. A
+// sequencer of the last release reports real time instead, and the same rules apply.
+//
+// # Confirmation on arrival
+//
+// The sequencer's member confirms a request before it reaches its shard (see package sequencer).
+// The owner then gets the revision without a message, although the sequencer may have been replaced
+// meanwhile. That is safe only if the shard has not been read or written at a successor's revision.
+// The owner's [Horizon] therefore admits a confirmation only if both conditions hold:
+//
+//  1. Its sequencer has answered a request that began after this owner started to serve. That rules
+//     out what earlier owners did, also before a split or merge.
+//  2. The owner has heard of no later sequencer, from a response, a read or a cross-shard commit.
+//
+// Otherwise the owner sends an ordinary request. tests/model/confirmed.pml has the model.
+//
 // # Lease duration
 //
 // Each claim declares the duration of its epoch's leases, which follows the claimant's election

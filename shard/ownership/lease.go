@@ -9,9 +9,8 @@ import (
 )
 
 // LeaseDuration is the default and the minimum duration of a read lease, measured on the
-// sequencer's clock. A shard is unavailable for up to this long after its owner is lost, so the
-// value is below etcd's election timeout of 1 s. It must be several times the renewal interval, so
-// that the lease of a busy owner never lapses.
+// sequencer's clock. With a sequencer of the last release, that is real time, and a shard is
+// unavailable for up to this long after its owner is lost.
 const LeaseDuration = 400 * time.Millisecond
 
 // LeaseMillis returns the read lease duration, in milliseconds, that a member declares when it
@@ -41,8 +40,8 @@ func leaseOf(millis uint32) time.Duration {
 type Reading struct {
 	// SeqEpoch is the sequencer's epoch in the placement group.
 	SeqEpoch uint64
-	// Reading is the time on the sequencer's clock. The sequencer read the clock while its own
-	// lease on the placement group was valid.
+	// Reading is the time on the sequencer's clock. The clock is logical (see the package
+	// comment).
 	Reading time.Duration
 	// MapVersion is the version of the placement state (descriptors, members).
 	MapVersion uint64

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -229,11 +230,25 @@ func (c *GroupCommitter) requestRevisions(participants []participant) {
 		launchAll(participants, ownership.Grant{}, nil, false)
 		return
 	}
+	if allConfirmedIn(participants, first.ConfirmedIn) {
+		if grant, ok, err := participants[0].p.env.Sequencer.TryConfirmed(first.ConfirmedIn, totalRevisions(participants), first.Auth); ok {
+			launchAll(participants, grant, err, false)
+			return
+		}
+	}
 	ctx, end := c.begin(participants)
 	grant, err := participants[0].p.env.Sequencer.Allocate(ctx, totalRevisions(participants), first.Auth)
 	givenUp := ctx.Err() != nil
 	end()
 	launchAll(participants, grant, err, givenUp)
+}
+
+// allConfirmedIn reports whether all writes were confirmed in a sequencer epoch that their owners
+// admit.
+func allConfirmedIn(participants []participant, epoch uint64) bool {
+	return !slices.ContainsFunc(participants, func(a participant) bool {
+		return !a.p.env.Horizon.Admits(epoch) || slices.ContainsFunc(a.writes, func(w *Write) bool { return w.ConfirmedIn != epoch })
+	})
 }
 
 func totalRevisions(participants []participant) (count int) {

@@ -22,6 +22,7 @@ type Env struct {
 	// Pipelines that share a GroupCommitter must also share the Sequencer.
 	GroupCommitter *GroupCommitter
 	Sequencer      ownership.Sequencer
+	Horizon        *ownership.Horizon
 	Limits         Limits
 	// Stall, which may be nil, measures the time in which a full batch of writes is queued.
 	Stall *pressure.Stall
@@ -72,6 +73,8 @@ type Write struct {
 	Ctx    context.Context
 	Auth   uint64
 	Writer *writers.Writer
+	// ConfirmedIn is the sequencer epoch in which the write was confirmed on arrival, or zero.
+	ConfirmedIn uint64
 	// Size is the number of bytes that the write counts against the admission limits
 	// ([Pipeline.Admit]). Bytes is the write's encoded size in a raft command.
 	Size, Bytes int

@@ -38,6 +38,7 @@ type Env struct {
 	// Ctx is canceled when the epoch ends.
 	Ctx         context.Context
 	Epoch       uint64
+	Horizon     *ownership.Horizon
 	Pipeline    *pipeline.Pipeline
 	Latches     *latch.Manager
 	Heads       *keycache.Heads

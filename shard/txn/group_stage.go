@@ -58,6 +58,7 @@ func (p *part) stage(s *kvdpb.PartStage) {
 	x.env.Counters.Writes.Add(int64(s.Transactions))
 	x.env.Counters.CrossShard.Add(int64(s.Transactions - min(s.Joined, s.Transactions)))
 	x.env.Counters.WrittenBytes.Add(int64(len(s.GetWrites().GetBatch())))
+	x.env.Horizon.Answered(s.SequencerEpoch)
 	x.env.Pipeline.Stage(pipeline.Step{Prepare: p.prepared, Done: p.staged})
 }
 

@@ -129,9 +129,7 @@ func (x *Table) doTouch(req *Request) {
 // different owner of this shard could have changed the keys up to that revision. doConfirm rules
 // that out by checking the read lease.
 func (x *Table) doConfirm(req *Request, c *kvdpb.PartConfirm) {
-	s := readingOf(c)
-	x.env.Observe(s)
-	x.env.EnsureReadLease(req.Ctx, s, func(err error) {
+	x.env.EnsureReadLease(req.Ctx, readingOf(c), func(err error) {
 		p := x.take(req)
 		switch {
 		case p == nil:

@@ -115,7 +115,7 @@ func (x *Table) Do(req *Request) {
 }
 
 func (x *Table) reply(req *Request, m *kvdpb.PartReply) {
-	m.Epoch = x.env.Epoch
+	m.Epoch, m.SequencerEpoch = x.env.Epoch, x.env.Horizon.Epoch()
 	req.Done(m, nil)
 }
 

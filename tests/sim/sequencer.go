@@ -18,10 +18,8 @@ const (
 	// distributed extra delay.
 	hop     = 250 * time.Microsecond
 	hopTail = 50 * time.Microsecond
-	// readIndexTime is the latency of a Raft ReadIndex, and entryTime that of committing a log
-	// entry.
-	readIndexTime = time.Millisecond
-	entryTime     = 3 * time.Millisecond
+	// entryTime is the latency of committing a log entry.
+	entryTime = 3 * time.Millisecond
 )
 
 // Step is a period with a constant load of Rate sequencer requests per second in the whole cluster.
@@ -38,9 +36,8 @@ type StepResult struct {
 	// are batched in a message.
 	Messages, Wishes float64
 	// Windows is how often per second the sequencer changes its reserved range of revisions. Each
-	// change is an entry in the placement group's Raft log. Renewals is how often per second the
-	// sequencer renews its lease with a Raft ReadIndex call.
-	Windows, Renewals float64
+	// change is an entry in the placement group's Raft log.
+	Windows float64
 	// Parked is the fraction of messages that the sequencer could not answer immediately.
 	Parked float64
 	// P50, P99 and Max are request latencies.
@@ -86,7 +83,6 @@ const (
 	arrives kind = iota
 	asked
 	answered
-	renewed
 	extended
 	relook
 )
@@ -130,8 +126,8 @@ type Sequencer struct {
 	requesters []requester
 	rate       float64
 
-	wantsRenewal, renewing, wantsExtension, extending bool
-	relookAt                                          time.Duration
+	wantsExtension, extending bool
+	relookAt                  time.Duration
 
 	waits    []time.Duration
 	requests int64
@@ -154,7 +150,6 @@ func NewSequencer(seed uint64, members int) (*Sequencer, error) {
 	s.core = sequencer.NewSequencerCore(1, 1, 1, sequencer.SequencerHost{
 		Clock:  func() time.Duration { return s.now },
 		Reply:  s.reply,
-		Renew:  func() { s.wantsRenewal = true },
 		Extend: func() { s.wantsExtension = true },
 	})
 	for _, cmd := range []*kvdpb.PlacementCommand{
@@ -262,7 +257,7 @@ func (s *Sequencer) step(step Step) StepResult {
 	began, until := s.now, s.now+step.For
 	s.waits, s.requests, s.messages = s.waits[:0], 0, 0
 	stats := &s.core.Stats
-	windows, renewals, parked := stats.Windows.Load(), stats.Renewals.Load(), stats.Parked.Load()
+	windows, parked := stats.Windows.Load(), stats.Parked.Load()
 	bytes := s.core.RequestBytes + s.core.ResponseBytes
 	r := StepResult{Step: step}
 	next := began
@@ -284,7 +279,7 @@ func (s *Sequencer) step(step Step) StepResult {
 	s.now = until
 	seconds := step.For.Seconds()
 	r.Messages = float64(s.messages) / seconds / float64(len(s.requesters))
-	r.Windows, r.Renewals = float64(stats.Windows.Load()-windows)/seconds, float64(stats.Renewals.Load()-renewals)/seconds
+	r.Windows = float64(stats.Windows.Load()-windows) / seconds
 	if s.messages > 0 {
 		r.Wishes = float64(s.requests) / float64(s.messages)
 		r.Parked = float64(stats.Parked.Load()-parked) / float64(s.messages)
@@ -346,11 +341,6 @@ func (s *Sequencer) handle(h sequencerEvent) {
 		} else {
 			s.scheduleArrival(h.member)
 		}
-	case renewed:
-		s.renewing = h.end(true)
-		if s.renewing {
-			s.renew()
-		}
 	case extended:
 		s.apply(h.cmd)
 		s.core.Stats.Windows.Add(1)
@@ -380,24 +370,11 @@ func (s *Sequencer) lookLater() {
 	s.plan(sequencer.WindowIdle, sequencerEvent{kind: relook})
 }
 
-// drive starts the work that the sequencer core has requested: renewing its lease, or reserving
-// more revisions.
+// drive starts the work that the sequencer core has requested: reserving more revisions.
 func (s *Sequencer) drive() {
-	if s.wantsRenewal && !s.renewing {
-		s.wantsRenewal = false
-		s.renew()
-	}
 	if s.wantsExtension && !s.extending {
 		s.wantsExtension = false
 		s.extend()
-	}
-}
-
-func (s *Sequencer) renew() {
-	end, ok := s.core.Renewal()
-	s.renewing = ok
-	if ok {
-		s.plan(readIndexTime, sequencerEvent{kind: renewed, end: end})
 	}
 }
 

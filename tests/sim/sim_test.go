@@ -60,7 +60,6 @@ func TestSequencerKeepsLatencyAndRevisionGapsBoundedUnderLoad(t *testing.T) {
 			require.Less(t, r.Messages, 2000.0)
 			require.Less(t, r.P99, 10*time.Millisecond)
 			require.Less(t, r.Windows, 10.0)
-			require.Positive(t, r.Renewals)
 		}
 	}
 	require.LessOrEqual(t, s.Remembered(), 50)

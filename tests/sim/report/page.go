@@ -78,15 +78,15 @@ func (rep *report) sequencing(say func(string, ...any)) {
 	say("3 ms. The sequencer remembers its last response to %d members. *Wait* is the request latency. *Skipped* is the most revisions that a", rep.remembers)
 	say("crash would have skipped after the step's first second. The last column converts that to seconds at the step's rate.\n")
 	say("| requests/s | messages/s per member | requests per message | bytes per round trip | window entries/s " +
-		"| renewals/s | parked | wait p50 | p99 | longest | skipped | skipped, seconds |")
-	say("|---|---|---|---|---|---|---|---|---|---|---|---|")
+		"| parked | wait p50 | p99 | longest | skipped | skipped, seconds |")
+	say("|---|---|---|---|---|---|---|---|---|---|---|")
 	for _, s := range rep.steps {
 		used := "-"
 		if s.Rate > 0 {
 			used = fmt.Sprintf("%.2f", s.SkippedTime)
 		}
-		say("| %.0f | %.1f | %.1f | %.0f | %.1f | %.1f | %.2f %% | %v | %v | %v | %d | %s |",
-			s.Rate, s.Messages, s.Wishes, s.Bytes, s.Windows, s.Renewals, 100*s.Parked,
+		say("| %.0f | %.1f | %.1f | %.0f | %.1f | %.2f %% | %v | %v | %v | %d | %s |",
+			s.Rate, s.Messages, s.Wishes, s.Bytes, s.Windows, 100*s.Parked,
 			round(s.P50), round(s.P99), round(s.Max), s.Skipped, used)
 	}
 	say("\n![%s](%s)", rep.window().title, rep.window().file)
