@@ -34,7 +34,8 @@ import (
 //   - No replica campaigns while votes may be in flight, because it would discard them.
 //   - After an election timeout, Raft's own timers take over.
 //
-// Only Raft's own timers replace a leader whose member still sends anything, such as pings.
+// Only Raft's own timers replace a leader whose member still sends anything, such as pings, unless
+// that member reports a hung disk.
 
 const (
 	// redialDivisor sets how long a member may take to reconnect before fast failover starts: the
@@ -93,6 +94,7 @@ func (f *failover) connectionLost(member uint64) {
 
 // checkSilence is called by the clock at each tick. It does not block.
 func (f *failover) checkSilence() {
+	f.silence.reportDiskStall()
 	f.silence.tick(func(member uint64, left time.Duration) {
 		f.suspect(member, &outage{silent: true, next: time.Now().Add(left)})
 	})
@@ -236,6 +238,8 @@ func (f *failover) orphans(member uint64) []orphan {
 //
 //   - No election starts earlier than the election timeout permits.
 //   - A member that is only overloaded still sends pings, and keeps its leaders as long as before.
+//   - The pings of a member whose disk hangs prove nothing. Such a member says so, and then only its
+//     Raft messages count.
 //   - Silence counts only while this member's own clock ticks on time. After a local stall, the
 //     other member's messages may be waiting to be read.
 
@@ -250,6 +254,26 @@ type silence struct {
 	ticked, resumed atomic.Int64
 	// reported holds the members whose current silence tick has reported. Only the clock uses it.
 	reported map[uint64]bool
+	// diskStalls maps a member to this host's uptime at its last report of a hung disk. sendDiskStall
+	// sends this host's reports.
+	diskStalls    sync.Map
+	sendDiskStall atomic.Pointer[func(to uint64)]
+}
+
+// ReportDiskStalls makes the host call send for the other voters of its groups, at each tick while
+// its disk hangs. send must not block, and its receiver must call DiskStalledAt.
+func (h *Host) ReportDiskStalls(send func(to uint64)) { h.failover.silence.sendDiskStall.Store(&send) }
+
+// DiskStalledAt records another member's report that its disk hangs. It does not block.
+func (h *Host) DiskStalledAt(member uint64) { h.failover.silence.diskStalls.Store(member, h.uptime()) }
+
+// reportDiskStall begins early enough for the reports to arrive before the silence times out.
+func (s *silence) reportDiskStall() {
+	if send := s.sendDiskStall.Load(); send != nil && s.h.DiskStall() >= s.timeout()/2 {
+		for _, member := range *s.h.neighbors.members.Load() {
+			(*send)(member)
+		}
+	}
 }
 
 func (s *silence) timeout() time.Duration { return max(s.h.cfg.Election, minSilence) }
@@ -265,7 +289,11 @@ func (s *silence) of(member uint64) time.Duration {
 	if s.stalled(now) {
 		return 0
 	}
-	return min(s.h.cfg.Mesh.Silence(member), now-time.Duration(s.resumed.Load()))
+	silent := s.h.cfg.Mesh.Silence(member)
+	if at, ok := s.diskStalls.Load(member); ok && now-at.(time.Duration) <= 2*s.h.cfg.tick() {
+		silent = time.Since(s.h.HeardFrom(member))
+	}
+	return min(silent, now-time.Duration(s.resumed.Load()))
 }
 
 // tick reports each member whose silence reaches the timeout before the next tick, once, with the

@@ -119,8 +119,8 @@ func (c *claimant) release(ctx context.Context) error {
 		rel, ok := c.seq.Close()
 		if !ok {
 			// This process claimed the sequencer role but never started serving, so it commits no
-			// Release entry. Without that entry, the next sequencer must wait until the previous
-			// sequencer's lease has expired.
+			// Release entry. Without that entry, the next sequencer takes over as after a
+			// failure.
 			return true, nil
 		}
 		out := c.proposeIn(ctx, clusterstate.Command(rel))

@@ -98,6 +98,7 @@ const (
 	//   - The cluster state records the last recovery, and keeps the history before it.
 	//   - The cluster state records the last report of a rollback to etcd.
 	//   - Votes confirm the sequencer, and a new sequencer waits for no lease of its predecessor.
+	//   - A member tells the others if its disk hangs.
 	//   - A migration's fence changes the auth version.
 	Level11
 

@@ -65,7 +65,7 @@ func (r *lossyRun) check() {
 }
 
 func (r *lossyRun) serveParked() {
-	for _, command := range []string{"extend", "renew-begin", "renew-end"} {
+	for _, command := range []string{"extend", "confirm-begin", "confirm-end"} {
 		r.do("%s member=%d", command, r.sequencer.id)
 	}
 }

@@ -420,8 +420,10 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		}
 		delete(m.wants, "confirm")
 	case "confirm-end":
-		m.seq.ConfirmEnd(m.rounds[0], !d.HasArg("failed"))
-		m.rounds = m.rounds[1:]
+		if len(m.rounds) > 0 {
+			m.seq.ConfirmEnd(m.rounds[0], !d.HasArg("failed"))
+			m.rounds = m.rounds[1:]
+		}
 	case "extend", "retreat":
 		var cmd *kvdpb.ExtendWindow
 		var ok bool

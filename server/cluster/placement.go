@@ -114,6 +114,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		return err
 	}
 	c.OnClose(c.Placement.Close)
+	c.shareDiskStalls()
 	c.Calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.Placement.Service())
 	c.OnClose(c.Calls.Close)
 	c.connectEventLog()

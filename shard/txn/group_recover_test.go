@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // firstShard is the first participant of a transaction. It answers the other participants' queries.
@@ -43,12 +44,12 @@ func TestWideTransactionRecoversBeforeItsFirstShardLogsTheCommit(t *testing.T) {
 		return &kvdpb.Prepared{Txn: []byte(id), Anchor: shards[i].Start, Participants: shards, Staged: &kvdpb.StagedWrites{LastRevision: revision}}
 	}
 	first := &firstShard{start: shards[0].Start}
-	first.table = &Table{env: Env{Tenure: first}}
+	first.table = &Table{env: Env{Horizon: &ownership.Horizon{}, Tenure: first}}
 	first.table.mu.byID = map[string]*part{
 		id:              {phase: partPrepared, prepared: stagedIn(0)},
 		"anchor commit": {phase: partPrepared, prepared: &kvdpb.Prepared{Anchor: shards[1].Start}},
 	}
-	second := &Table{env: Env{Resolver: first, Goroutines: new(sync.WaitGroup)}}
+	second := &Table{env: Env{Horizon: &ownership.Horizon{}, Resolver: first, Goroutines: new(sync.WaitGroup)}}
 	defer second.env.Goroutines.Wait()
 
 	reply, _, err := second.inquireGroup(t.Context(), stagedIn(1))

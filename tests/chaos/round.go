@@ -169,9 +169,6 @@ func (r *round) createCluster(rng *rand.Rand, members int, plan []step, result *
 		slices.Sort(bounds)
 		args = append(args, "--initial-split-keys="+strings.Join(bounds, ","))
 	}
-	if rng.IntN(4) == 0 {
-		args = append(args, "--read-mode=lease")
-	}
 	r.note("seed %d, flags %q", r.cfg.Seed, args)
 	if slices.ContainsFunc(plan, func(s step) bool { return s.has(moveFault) }) {
 		members++

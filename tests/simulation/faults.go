@@ -44,13 +44,7 @@ var faults = []fault{
 		}
 	}, nil},
 	{"pause", func(_ *round, m, _ *member) { m.Pause() }, allButVictim},
-	// Stop the machine's clocks too, unless the round has chosen to rely on them.
-	{"suspend", func(r *round, m, _ *member) {
-		m.Pause()
-		if !r.leaseReads {
-			m.Suspend()
-		}
-	}, allButVictim},
+	{"suspend", func(_ *round, m, _ *member) { m.Suspend() }, allButVictim},
 
 	{"isolate", func(r *round, m, _ *member) { r.setLinks(m, r.others(m), cut, cut) }, allButVictim},
 	// Isolate every member, so that no other leader can be elected and a leader that steps down may

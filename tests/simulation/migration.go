@@ -98,7 +98,7 @@ func missCutover(s *spread) {
 		}
 		return err
 	})
-	paused.Pause()
+	paused.Suspend()
 	time.Sleep(3 * time.Second) // wait until the other members own the paused member's shards
 	x.cutOver(false)
 	for _, key := range s.keys {

@@ -24,7 +24,7 @@ type plan struct {
 	threeReplicas bool
 	// splitKeys divide the keys into the initial shards.
 	splitKeys []string
-	// leaseReads selects --read-mode=lease.
+	// leaseReads passes --read-mode=lease, which must not weaken any guarantee.
 	leaseReads bool
 	// spreadOwners spreads shard ownership over the members, instead of leaving all shards on the
 	// sequencer's member.

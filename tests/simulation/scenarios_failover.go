@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// silentFailover is how long writes may fail after the leader has gone silent: an election timeout,
-// a read lease, and a few commits.
-const silentFailover = 1700 * time.Millisecond
+// These are the times for which writes may fail after the leader's process has exited, and after the
+// leader has gone silent. The latter is an election timeout and a few commits.
+const exitFailover, silentFailover = 200 * time.Millisecond, 1200 * time.Millisecond
 
 // failOverFromSilentLeader cuts the power of the leader's machine and freezes the leader's process,
 // each in a busy and in an idle cluster. Neither failure closes a connection.
@@ -30,21 +30,42 @@ func failOverFromSilentLeader(s *spread) {
 		} else {
 			leader.Pause()
 		}
-		began := s.Now()
-		var writers errgroup.Group
-		for _, m := range s.others(leader) {
-			for _, key := range s.keys {
-				writers.Go(func() error { return m.putSoon(key + m.Name) })
-			}
-		}
-		err := writers.Wait()
-		took := s.Now() - began
-		s.Note("failover from %s took %v", leader.Name, took)
-		if err != nil || took > silentFailover {
-			s.Fail("writes resumed %v after the leader went silent, error %v", took, err)
-		}
-		s.heal()
+		s.checkFailover(leader, "went silent", silentFailover)
 	}
+}
+
+// timeFailovers kills the leader's process, and hangs the leader's disk.
+func timeFailovers(s *spread) {
+	for range 3 {
+		s.awaitService(s.members)
+		leader := s.awaitSoleOwner()
+		leader.Kill()
+		s.checkFailover(leader, "was killed", exitFailover)
+
+		s.awaitService(s.members)
+		time.Sleep(time.Minute + upTo(s.rng, time.Second))
+		leader = s.awaitSoleOwner()
+		leader.HangDisk()
+		s.checkFailover(leader, "lost its disk", 3*time.Second)
+	}
+}
+
+// checkFailover checks how soon the other members write to all shards again, and heals the fault.
+func (s *spread) checkFailover(leader *member, fault string, limit time.Duration) {
+	began := s.Now()
+	var writers errgroup.Group
+	for _, m := range s.others(leader) {
+		for _, key := range s.keys {
+			writers.Go(func() error { return m.putSoon(key + m.Name) })
+		}
+	}
+	err := writers.Wait()
+	took := s.Now() - began
+	s.Note("failover took %v after %s %s", took, leader.Name, fault)
+	if err != nil || took > limit {
+		s.Fail("writes resumed %v after the leader %s, error %v", took, fault, err)
+	}
+	s.heal()
 }
 
 // putSoon repeats a put with a short timeout until it succeeds.

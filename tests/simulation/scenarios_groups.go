@@ -39,7 +39,7 @@ type groupCluster struct {
 }
 
 func groupScenario(name string, story func(groupCluster)) scenario {
-	return scenario{name: name, members: 3, shards: 3, anyLevel: true, anyReadMode: true, story: func(s *spread) {
+	return scenario{name: name, members: 3, shards: 3, anyLevel: true, story: func(s *spread) {
 		g := groupCluster{spread: s, coordinator: s.members[0], left: s.members[1], right: s.members[2]}
 		s.eventually("the shards are listed", func(context.Context) (err error) {
 			g.shards, err = g.coordinator.shards(callTimeout)

@@ -16,20 +16,17 @@ const (
 	// trips.
 	roundTrip = 100 * time.Millisecond
 	// roundTripTries is how often an operation runs. The fastest try counts, because the first may
-	// also open a connection or renew a read lease, and any confirmation of the sequencer may queue
-	// behind one for background work. That delays about half the tries of the longest operation.
-	roundTripTries = 12
+	// also open a connection or renew a read lease.
+	roundTripTries = 4
 )
 
 // timedOperation is a request whose round trips between members are counted.
 type timedOperation struct {
 	name string
 	// atOwner is the expected number of round trips if the client is connected to the member that
-	// owns all shards. Through any other member, the request takes one more.
-	atOwner int
-	// confirmations is the number of further round trips in which a quorum confirms the sequencer.
-	// They are not needed with --read-mode=lease.
-	confirmations int
+	// owns all shards, and forwarded the number through any other of three members. With five
+	// voters, the sender's vote is not enough, so a forwarded request takes one more than atOwner.
+	atOwner, forwarded int
 	// prepare does the untimed setup, and returns the function whose latency is measured.
 	prepare func(ctx context.Context, cli *clientv3.Client) (timed func() error, _ error)
 }
@@ -38,22 +35,27 @@ type timedOperation struct {
 const firstShardKey, secondShardKey = "k00/timed", "k01/timed"
 
 var timedOperations = []timedOperation{
-	{"get", 0, 1, timedOp(clientv3.OpGet(firstShardKey))},
-	{"put", 1, 1, timedOp(clientv3.OpPut(firstShardKey, "v"))},
-	{"cross-shard transaction", 1, 1, timedOp(putInBothShards)},
-	{"event of a put", 1, 1, timedEvent(clientv3.OpPut(firstShardKey, "v"))},
-	{"event of a cross-shard transaction", 1, 1, timedEvent(putInBothShards)},
-	{"cross-shard event in a cross-shard watch", 1, 1, timedEvent(putInBothShards, clientv3.WithFromKey())},
-	{"lease grant", 1, 1, func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+	{"get", 1, 1, timedOp(clientv3.OpGet(firstShardKey))},
+	{"failed compare", 1, 1, timedOp(failingTxn)},
+	{"new watch", 1, 1, timedWatch},
+	{"keep-alive", 1, 1, timedKeepAlive},
+	{"put", 2, 2, timedOp(clientv3.OpPut(firstShardKey, "v"))},
+	{"cross-shard transaction", 2, 2, timedOp(putInBothShards)},
+	{"event of a put", 2, 2, timedEvent(clientv3.OpPut(firstShardKey, "v"))},
+	{"event of a cross-shard transaction", 2, 2, timedEvent(putInBothShards)},
+	{"cross-shard event in a cross-shard watch", 2, 2, timedEvent(putInBothShards, clientv3.WithFromKey())},
+	{"lease grant", 2, 2, func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		return func() error { _, err := cli.Grant(ctx, 3600); return err }, nil
 	}},
-	{"first put with a lease", 1, 2, timedFirstPut(secondShardKey)},
-	{"first put with a lease in another shard", 2, 2, timedFirstPut(firstShardKey)},
-	{"revocation", 1, 3, timedRevocation(secondShardKey)},
-	{"revocation in another shard", 2, 6, timedRevocation(firstShardKey)},
+	{"first put with a lease", 3, 3, timedFirstPut(secondShardKey)},
+	{"first put with a lease in another shard", 4, 4, timedFirstPut(firstShardKey)},
+	{"revocation", 4, 3, timedRevocation(secondShardKey)},
+	{"revocation in another shard", 8, 7, timedRevocation(firstShardKey)},
 }
 
 var putInBothShards = clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(firstShardKey, "v"), clientv3.OpPut(secondShardKey, "v")}, nil)
+
+var failingTxn = clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version(firstShardKey), "<", 0)}, []clientv3.Op{clientv3.OpDelete(firstShardKey)}, nil)
 
 type preparation = func(context.Context, *clientv3.Client) (func() error, error)
 
@@ -83,6 +85,18 @@ func timedEvent(op clientv3.Op, options ...clientv3.OpOption) preparation {
 	}
 }
 
+func timedWatch(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+	return func() error {
+		created := <-cli.Watch(ctx, firstShardKey, clientv3.WithCreatedNotify())
+		return created.Err()
+	}, nil
+}
+
+func timedKeepAlive(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+	lease, err := cli.Grant(ctx, 3600)
+	return func() error { _, err := cli.KeepAliveOnce(ctx, lease.ID); return err }, err
+}
+
 func timedFirstPut(key string) preparation {
 	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		lease, err := cli.Grant(ctx, 3600)
@@ -110,8 +124,7 @@ func (s *spread) delayLinks() (owner *member) {
 	for _, m := range s.members {
 		s.setLinks(m, s.others(m), far, far)
 	}
-	// Keep the sequencer busy with reads. An idle sequencer lets its lease expire, and its next
-	// request then takes an extra round trip.
+	// Keep rounds of votes in flight. They must not delay those of other requests.
 	s.working.Go(func() {
 		for !s.stopped() {
 			s.get(owner, "k00/other")
@@ -137,21 +150,15 @@ func (s *spread) do(via *member, op clientv3.Op) (resp clientv3.OpResponse) {
 
 // countRoundTrips delays all links, and checks how many round trips each operation takes.
 func countRoundTrips(s *spread) {
-	s.awaitService(s.members)
-	owner := s.awaitSoleOwner()
-	if s.leaseReads {
-		s.delayLinks()
-		defer s.stopWorking()
-	} else {
-		s.setRoundTrip(roundTrip)
-	}
+	owner := s.delayLinks()
+	defer s.stopWorking()
 	for _, o := range timedOperations {
 		for hops, via := range []*member{owner, s.others(owner)[0]} {
 			fastest := s.timeFastest(o, via)
 			s.Note("%s through %s: %v", o.name, via.Name, fastest)
 			want := o.atOwner + hops
-			if !s.leaseReads {
-				want += o.confirmations
+			if hops > 0 && len(s.members) == 3 {
+				want = o.forwarded
 			}
 			if got := int(fastest / roundTrip); got != want {
 				s.Fail("%s through %s takes %d round trips instead of %d (%v; the owner is %s)", o.name, via.Name, got, want, fastest, owner.Name)
@@ -160,19 +167,19 @@ func countRoundTrips(s *spread) {
 	}
 }
 
-// countUnderLightLoad checks that occasional gets and puts take no more round trips than in etcd,
-// and that the renewals end after the last put.
+// countUnderLightLoad checks that occasional gets and puts take no more round trips than frequent
+// ones, and that an idle cluster runs no quorum rounds.
 func countUnderLightLoad(s *spread) {
 	s.awaitService(s.members)
 	owner := s.awaitSoleOwner()
 	s.setRoundTrip(roundTrip)
-	count := func(name string, op clientv3.Op) {
-		for hops, via := range []*member{owner, s.others(owner)[0]} {
+	count := func(name string, op clientv3.Op, want int) {
+		for _, via := range []*member{owner, s.others(owner)[0]} {
 			for _, pause := range []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second, 8 * time.Second} {
 				time.Sleep(pause)
 				began := s.Now()
 				s.do(via, op)
-				if got, want := int((s.Now()-began)/roundTrip), 1+hops; got > want {
+				if got := int((s.Now() - began) / roundTrip); got > want {
 					s.Fail("a %s through %s after %v takes %d round trips instead of %d", name, via.Name, pause, got, want)
 				}
 			}
@@ -180,8 +187,8 @@ func countUnderLightLoad(s *spread) {
 	}
 	put := clientv3.OpPut(firstShardKey, "v")
 	s.do(owner, put)
-	count("put", put)
-	// The serializable reads of the health checks above also cause renewals for a while.
+	count("put", put, 2)
+	// The serializable reads of the health checks above also cause quorum rounds for a while.
 	time.Sleep(time.Minute)
 	activity := func() [2]float64 {
 		return [2]float64{s.metric(owner, "kvd_sequencer_renewals_total"), s.metric(owner, "kvd_raft_proposals_total")}
@@ -189,9 +196,9 @@ func countUnderLightLoad(s *spread) {
 	before := activity()
 	time.Sleep(10 * time.Second)
 	if after := activity(); after != before {
-		s.Fail("the renewals and proposals of an idle cluster rose from %v to %v", before, after)
+		s.Fail("the quorum rounds and proposals of an idle cluster rose from %v to %v", before, after)
 	}
-	count("get", clientv3.OpGet(firstShardKey))
+	count("get", clientv3.OpGet(firstShardKey), 1)
 }
 
 func (s *spread) metric(m *member, name string) (value float64) {

@@ -31,7 +31,7 @@ type Endpoint struct {
 	// services are the services that other members can call.
 	services []service
 	// notified maps methods to the handlers of their notifications.
-	notified map[string]func()
+	notified map[string]func(uint64)
 
 	mu struct {
 		sync.Mutex
@@ -62,7 +62,7 @@ type callReply struct {
 
 // New returns an Endpoint that sends its frames with send.
 func New(send func(to uint64, frame []byte) error) *Endpoint {
-	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), notified: map[string]func(){}}
+	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), notified: map[string]func(uint64){}}
 	// Call IDs start at a random number, so that a late reply to a call from before this member's
 	// restart matches no new call.
 	c.mu.last = rand.Uint64()
@@ -159,7 +159,7 @@ func (c *Endpoint) Notify(to uint64, method string) {
 
 // OnNotify sets the handler for a method's notifications. The handler must not block. Call OnNotify
 // before the first frame arrives.
-func (c *Endpoint) OnNotify(method string, handle func()) { c.notified[method] = handle }
+func (c *Endpoint) OnNotify(method string, handle func(from uint64)) { c.notified[method] = handle }
 
 // Prefer returns a connection that calls the given methods through the Endpoint, and all other
 // methods through fallback.
@@ -216,7 +216,7 @@ func (c *Endpoint) Handle(from uint64, frame []byte) error {
 	}
 	method, payload := string(rest[n:n+int(size)]), append([]byte(nil), rest[n+int(size):]...)
 	if handle := c.notified[method]; handle != nil {
-		handle()
+		handle(from)
 		return nil
 	}
 	select {

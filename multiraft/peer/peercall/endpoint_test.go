@@ -173,7 +173,7 @@ func TestNotificationRunsItsHandlerAndIsIgnoredWithoutOne(t *testing.T) {
 	one, two, impl, _ := pair(t)
 	close(impl.hold)
 	handled := 0
-	two.OnNotify("/known", func() { handled++ })
+	two.OnNotify("/known", func(uint64) { handled++ })
 	one.Notify(2, "/unknown")
 	one.Notify(2, "/known")
 	require.Equal(t, 1, handled)

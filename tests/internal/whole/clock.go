@@ -4,10 +4,6 @@ import "time"
 
 // clock describes how a machine's clocks differ from virtual time.
 type clock struct {
-	// uptime is the value of the machine's CLOCK_BOOTTIME at the start of the simulation. drift is
-	// the relative error of that clock's rate.
-	uptime time.Duration
-	drift  float64
 	// wall is the offset of the machine's wall clock from the true time, not counting missed.
 	wall time.Duration
 	// missed is the total time for which the machine's clocks were stopped by Suspend. If they are
@@ -15,9 +11,31 @@ type clock struct {
 	missed, stoppedAt time.Duration
 }
 
-func (m *Machine) bootTime() time.Duration {
-	ran := m.w.Now() - m.clock.missed
-	return m.clock.uptime + ran + time.Duration(float64(ran)*m.clock.drift)
+// clockStep is the resolution at which RunClocks changes the clocks.
+const clockStep = time.Millisecond
+
+// RunClocks makes the clocks of a running member advance at the given rate until stop is closed: 0
+// stops them, and 2 doubles their speed. Timers still fire after their true duration.
+func (m *Machine) RunClocks(rate float64, stop <-chan struct{}) {
+	gain := time.Duration((rate - 1) * float64(clockStep))
+	for {
+		select {
+		case <-stop:
+			return
+		default:
+		}
+		if gain < 0 {
+			// The member must not see its clocks go back, so it sleeps through the time that they lose.
+			m.Suspend()
+			time.Sleep(-gain)
+			m.Resume()
+			time.Sleep(max(clockStep+gain, time.Microsecond))
+			continue
+		}
+		time.Sleep(clockStep)
+		m.clock.missed -= gain
+		m.applyClock()
+	}
 }
 
 // SetWallClock makes the wall clock jump to an offset from the true time. That also makes up for

@@ -74,8 +74,6 @@ func (p *process) gate() {
 func (w *World) AddMachine() *Machine {
 	n := len(w.Machines) + 1
 	m := &Machine{Number: n, Name: fmt.Sprint("m", n), RaiseTo: version.Settled, Disk: disk.New(), w: w}
-	// Simulate clock drift: the rates of two machines differ by up to 200 parts per million.
-	m.clock = clock{uptime: time.Duration(n) * time.Hour, drift: (w.rng.Float64() - 0.5) * 200e-6}
 	w.Machines = append(w.Machines, m)
 	return m
 }

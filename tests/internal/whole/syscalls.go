@@ -17,7 +17,7 @@ var pointerArguments = map[uintptr]uint8{
 	unix.SYS_RENAMEAT: arg1 | arg3, unix.SYS_LINKAT: arg1 | arg3, unix.SYS_SYMLINKAT: arg0 | arg2, unix.SYS_READLINKAT: arg1 | arg2,
 	unix.SYS_READ: arg1, unix.SYS_PREAD64: arg1, unix.SYS_WRITE: arg1, unix.SYS_PWRITE64: arg1, unix.SYS_GETDENTS64: arg1,
 	unix.SYS_FSTAT: arg1, unix.SYS_STATFS: arg0 | arg1, unix.SYS_FSTATFS: arg1,
-	unix.SYS_CLOCK_GETTIME: arg1, unix.SYS_PRLIMIT64: arg3, unix.SYS_TRUNCATE: arg0,
+	unix.SYS_PRLIMIT64: arg3, unix.SYS_TRUNCATE: arg0,
 }
 
 // arguments holds the arguments of a system call. Its pointers may point into the caller's stack,
@@ -43,9 +43,6 @@ func (w *World) syscall(trap uintptr, numbers [6]uintptr, pointers [4]unsafe.Poi
 
 func (p *process) syscall(trap uintptr, a arguments) (int, syscall.Errno) {
 	switch trap {
-	case unix.SYS_CLOCK_GETTIME:
-		*(*unix.Timespec)(a.p[1]) = unix.NsecToTimespec(int64(p.machine.bootTime()))
-		return 0, 0
 	case unix.SYS_PRLIMIT64:
 		if limit := (*unix.Rlimit)(a.p[3]); limit != nil {
 			*limit = unix.Rlimit{Cur: 1 << 16, Max: 1 << 16}
