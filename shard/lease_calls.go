@@ -37,6 +37,8 @@ func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.Leas
 		if current, err = t.checkAuth(ctx, call.GetAuth()); err != nil {
 			return nil, err
 		}
+		// That response has also confirmed the rest of the call.
+		ctx = context.WithValue(ctx, leaseCallKey{t}, current.Reading.SeqEpoch)
 	}
 	if step, ok := call.GetStep().(*kvdpb.LeaseCall_Attached); ok {
 		return t.attached(ctx, step.Attached)

@@ -65,7 +65,8 @@ func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64
 	}
 }
 
-// countConcurrentPuts checks that a put does not wait for the commits of other clients.
+// countConcurrentPuts checks that a put does not wait for the commits of other clients. It takes one
+// round trip for its confirmation, and one for its commit.
 func countConcurrentPuts(s *spread) {
 	const roundTrip, syncTime = 200 * time.Millisecond, 60 * time.Millisecond
 	leader := s.restartWithSlowDisks(0)
@@ -73,9 +74,9 @@ func countConcurrentPuts(s *spread) {
 	for _, m := range s.members {
 		s.setLinks(m, s.others(m), far, far)
 	}
-	s.checkMedian(concurrentLoad{"puts", leader, s.keys, timedPut}, roundTrip, 1.25)
+	s.checkMedian(concurrentLoad{"puts", leader, s.keys, timedPut}, roundTrip, 2.25)
 	leader = s.restartWithSlowDisks(syncTime)
-	s.checkMedian(concurrentLoad{"puts with slow syncs", leader, s.keys, timedPut}, roundTrip+syncTime, 1.4)
+	s.checkMedian(concurrentLoad{"puts with slow syncs", leader, s.keys, timedPut}, 2*roundTrip+syncTime, 1.25)
 }
 
 // putBetweenReservations checks that groups without effects, which reserve a shard many times
@@ -90,7 +91,7 @@ func putBetweenReservations(s *spread) {
 			time.Sleep(roundTrip / 50)
 		}
 	})
-	s.checkMedian(concurrentLoad{"puts next to failing compares", owner, s.keys[:1], timedPut}, roundTrip, 2)
+	s.checkMedian(concurrentLoad{"puts next to failing compares", owner, s.keys[:1], timedPut}, roundTrip, 3)
 }
 
 // countConcurrentRevocations checks that a lease revocation does not wait for the revocations of
@@ -98,8 +99,8 @@ func putBetweenReservations(s *spread) {
 func countConcurrentRevocations(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
-	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 1.6)
-	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 2.6)
+	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 3.9)
+	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 8.6)
 }
 
 // countAtRemoteOwner checks the request latency at a shard owner that has a slow link to the

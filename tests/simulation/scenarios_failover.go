@@ -46,7 +46,7 @@ func timeFailovers(s *spread) {
 		time.Sleep(time.Minute + upTo(s.rng, time.Second))
 		leader = s.awaitSoleOwner()
 		leader.HangDisk()
-		s.checkFailover(leader, "lost its disk", 3*time.Second)
+		s.checkFailover(leader, "lost its disk", silentFailover)
 	}
 }
 

@@ -49,8 +49,8 @@ var timedOperations = []timedOperation{
 	}},
 	{"first put with a lease", 3, 3, timedFirstPut(secondShardKey)},
 	{"first put with a lease in another shard", 4, 4, timedFirstPut(firstShardKey)},
-	{"revocation", 4, 3, timedRevocation(secondShardKey)},
-	{"revocation in another shard", 8, 7, timedRevocation(firstShardKey)},
+	{"revocation", 3, 3, timedRevocation(secondShardKey)},
+	{"revocation in another shard", 7, 7, timedRevocation(firstShardKey)},
 }
 
 var putInBothShards = clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(firstShardKey, "v"), clientv3.OpPut(secondShardKey, "v")}, nil)

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
@@ -119,8 +120,16 @@ func voteInMinorityAfterGrowth(s *spread) {
 // The shard keeps its owner, and commits a revision of the new sequencer first.
 func delayConfirmedWrite(s *spread) {
 	s.awaitService(s.members)
-	owner := s.awaitSoleOwner()
-	shard := s.firstShard(owner)
+	shard := s.firstShard(s.members[0])
+	owner := s.members[slices.IndexFunc(s.members, func(m *member) bool { return replicaOn(shard, m) != nil })]
+	s.eventually("the sequencer's member has a replica", func(ctx context.Context) error {
+		_, err := s.awaitLeader().cli.MoveLeader(ctx, s.memberID(owner))
+		return err
+	})
+	s.eventually("the sequencer's member owns the shard", func(ctx context.Context) error {
+		_, err := owner.admin().Transfer(ctx, &kvdpb.ShardTransferRequest{Id: shard.Id, MemberId: s.memberID(owner)})
+		return err
+	})
 	others := s.others(owner)
 	i := slices.IndexFunc(others, func(m *member) bool { return replicaOn(shard, m) != nil })
 	follower := others[i]
