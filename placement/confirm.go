@@ -38,7 +38,7 @@ func (n *Node) Voted(member, term uint64) (epoch uint64) {
 // CollectVotes is [sequencer.Votes.Collect].
 func (n *Node) CollectVotes(done func(epoch uint64)) { n.sequencing.votes.Collect(done) }
 
-// AwaitVotes is [sequencer.Votes.Await].
+// AwaitVotes implements [ownership.Sequencer].
 func (n *Node) AwaitVotes(ctx context.Context) (epoch uint64) { return n.sequencing.votes.Await(ctx) }
 
 // handleVote responds to a request for this member's vote, or counts another member's vote.

@@ -130,6 +130,8 @@ func (s *fakeSequencer) Probe(context.Context) (ownership.Reading, error) {
 }
 
 func (*fakeSequencer) OverlapRoundTrip() time.Duration { return 0 }
+func (*fakeSequencer) AwaitVotes(context.Context) uint64 { return 0 }
+
 func (*fakeSequencer) Voted(uint64, uint64) uint64     { return 0 }
 
 func (*fakeSequencer) TryConfirmed(uint64, int, uint64) (ownership.Grant, bool, error) {

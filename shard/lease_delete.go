@@ -36,6 +36,8 @@ var (
 // epoch. Every later owner sees that entry.
 func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (int64, error) {
 	t := s.t
+	// An unconfirmed write would hold up the group commit for a round of votes.
+	confirmedIn := t.cfg.Sequencer.AwaitVotes(ctx)
 	if err := t.fence(ctx, record.Id); err != nil {
 		return 0, err
 	}
@@ -56,7 +58,7 @@ func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord
 	}
 	var reply *Reply
 	done := make(chan error, 1)
-	t.doWrite(&Request{Ctx: ctx, Txn: txn, Auth: ownership.AuthExempt, Writer: by, Done: func(r *Reply, err error) {
+	t.doWrite(&Request{Ctx: ctx, Txn: txn, Auth: ownership.AuthExempt, Writer: by, ConfirmedIn: confirmedIn, Done: func(r *Reply, err error) {
 		reply = r
 		done <- err
 	}})

@@ -99,8 +99,8 @@ func putBetweenReservations(s *spread) {
 func countConcurrentRevocations(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
-	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 3.9)
-	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 8.6)
+	s.checkMedian(concurrentLoad{"revocations", owner, []string{secondShardKey}, timedRevocation}, roundTrip, 3.6)
+	s.checkMedian(concurrentLoad{"revocations in another shard", owner, []string{firstShardKey}, timedRevocation}, roundTrip, 7.9)
 }
 
 // countAtRemoteOwner checks the request latency at a shard owner that has a slow link to the

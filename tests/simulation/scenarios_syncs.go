@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
@@ -31,8 +32,14 @@ func (s *spread) restartWithSlowDisks(sync time.Duration) *member {
 // awaitSoleOwner waits until the sequencer's member owns all shards, and returns that member.
 func (s *spread) awaitSoleOwner() (leader *member) {
 	s.eventually("the sequencer owns all shards", func(context.Context) error {
-		leader = s.sequencer()
-		if leader == nil || slices.ContainsFunc(s.keys, func(key string) bool { return s.owner(key) != leader }) {
+		if leader = s.sequencer(); leader == nil {
+			return errors.New("no member runs the sequencer")
+		}
+		shards, err := leader.shards(callTimeout) // takes a round trip, which may be long
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(shards, func(i *kvdpb.ShardInfo) bool { return i.OwnerMemberName != leader.Name }) {
 			return errors.New("another member owns a shard")
 		}
 		return s.idle()

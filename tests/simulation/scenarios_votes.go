@@ -141,11 +141,14 @@ func delayConfirmedWrite(s *spread) {
 		s.do(owner, clientv3.OpPut(firstShardKey, "old"))
 	}
 
+	rejected := s.metric(owner, "kvd_shard_commands_rejected_total")
 	s.Note("FAULT %s keeps only its Raft connections to %s", owner.Name, follower.Name)
 	s.setLinks(owner, rest, stalled(whole.RaftConns), stalled(whole.RaftConns))
 	put := func(key string) {
 		s.working.Go(func() {
-			_ = within(callTimeout, func(ctx context.Context) error { _, err := owner.cli.Put(ctx, key, "v"); return err })
+			if err := within(callTimeout, func(ctx context.Context) error { _, err := owner.cli.Put(ctx, key, "v"); return err }); err != nil {
+				s.Fail("a put at an owner with quorum fails: %v", err)
+			}
 		})
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -157,6 +160,9 @@ func delayConfirmedWrite(s *spread) {
 	time.Sleep(350 * time.Millisecond)
 	put("k00/other")
 	time.Sleep(2 * time.Second)
+	if s.metric(owner, "kvd_shard_commands_rejected_total") > rejected {
+		s.Fail("the shard rejected a write whose revision came from a replaced sequencer")
+	}
 	s.heal()
 	s.working.Wait()
 	s.awaitService(s.members)
