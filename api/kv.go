@@ -262,8 +262,8 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	})
 }
 
-// rangeStream reads a range in chunks. Before the first chunk of a linearizable read, it checks that
-// the cluster has not been replaced.
+// rangeStream reads a range in chunks. Before the first chunk of a linearizable read, it checks
+// that the cluster has not been replaced.
 func (s *kvServer) rangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	if req.Serializable {
 		return s.router.RangeStream(ctx, req, send)

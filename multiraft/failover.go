@@ -238,8 +238,8 @@ func (f *failover) orphans(member uint64) []orphan {
 //
 //   - No election starts earlier than the election timeout permits.
 //   - A member that is only overloaded still sends pings, and keeps its leaders as long as before.
-//   - The pings of a member whose disk hangs prove nothing. Such a member says so, and then only its
-//     Raft messages count.
+//   - The pings of a member whose disk hangs prove nothing. Such a member says so, and then only
+//     its Raft messages count.
 //   - Silence counts only while this member's own clock ticks on time. After a local stall, the
 //     other member's messages may be waiting to be read.
 
@@ -254,8 +254,8 @@ type silence struct {
 	ticked, resumed atomic.Int64
 	// reported holds the members whose current silence tick has reported. Only the clock uses it.
 	reported map[uint64]bool
-	// diskStalls maps a member to this host's uptime at its last report of a hung disk. sendDiskStall
-	// sends this host's reports.
+	// diskStalls maps a member to this host's uptime at its last report of a hung disk.
+	// sendDiskStall sends this host's reports.
 	diskStalls    sync.Map
 	sendDiskStall atomic.Pointer[func(to uint64)]
 }

@@ -70,9 +70,9 @@ func (r *Replacement) checkRead(ctx context.Context, fenced bool) error {
 	return err
 }
 
-// alarms returns the migration alarms for a request. fenced tells whether the sequencer had one when
-// it handled the request. If it had none, no message is needed. Below level 11, the sequencer does
-// not report these alarms, so every request catches up with the cluster state.
+// alarms returns the migration alarms for a request. fenced tells whether the sequencer had one
+// when it handled the request. If it had none, no message is needed. Below level 11, the sequencer
+// does not report these alarms, so every request catches up with the cluster state.
 func (r *Replacement) alarms(ctx context.Context, fenced bool) ([]*kvdpb.Alarm, error) {
 	if !fenced && r.Level() >= version.Level11 && !clusterstate.Fenced(r.Placement.ActiveAlarms()) {
 		return nil, nil

@@ -42,8 +42,8 @@
 //
 //  1. A vote is a member's Raft term in the placement group, read after the request has arrived. A
 //     replica records a term before it sends a Raft vote in that term.
-//  2. One ReadIndex gives the sequencer a [Proof]: it owns its epoch, leads in term T, and knows the
-//     voters. A successor serves only after it has won an election in a later term.
+//  2. One ReadIndex gives the sequencer a [Proof]: it owns its epoch, leads in term T, and knows
+//     the voters. A successor serves only after it has won an election in a later term.
 //  3. If a quorum of those voters, including the sequencer, votes T, that election had not been won
 //     when the request arrived. The request is then confirmed.
 //  4. The proof is void once the sequencer's term changes or it appends a membership change. It is

@@ -18,7 +18,7 @@ type overlapRun struct {
 }
 
 func newOverlapRun(t *testing.T, seed uint64, roundTripMillis int) *overlapRun {
-	r := &overlapRun{lossyRun: &lossyRun{scenario: newScenario(t, 3, false), rng: rand.New(rand.NewPCG(seed, 0))}}
+	r := &overlapRun{lossyRun: &lossyRun{scenario: newScenario(t, 3, seed%2 == 0), rng: rand.New(rand.NewPCG(seed, 0))}}
 	r.sequencer, r.owner = r.member(1), r.member(3)
 	r.do("claim member=1")
 	r.do("serve member=1")
@@ -67,8 +67,8 @@ func (r *overlapRun) replaceSequencer(by *scenarioMember, planned bool) {
 func TestRequestsOverlapOnlyOnLongLinks(t *testing.T) {
 	for _, c := range []struct{ millis, messages int }{{10, ownership.MaxOverlap}, {1, 1}} {
 		r := newOverlapRun(t, 0, c.millis)
-		// The requests must also keep their order while they wait for the lease and the window.
-		r.do("advance ms=1000")
+		// The requests must also keep their order while they wait for a round and the window.
+		r.do("votes off")
 		r.begin(2*scenarioWindow, 0)
 		for range 19 {
 			r.begin(1, 0)

@@ -16,8 +16,8 @@ type Position struct {
 	Change uint64
 }
 
-// Proof is the result of a ReadIndex at the sequencer: this process owned Epoch and led the group at
-// Position, with no membership change pending. Others are the members with the other voters.
+// Proof is the result of a ReadIndex at the sequencer: this process owned Epoch and led the group
+// at Position, with no membership change pending. Others are the members with the other voters.
 type Proof struct {
 	Position
 	Epoch  uint64
@@ -65,7 +65,8 @@ func (v *Votes) Prove(p *Proof) {
 func (v *Votes) replaceAndUnlock(p *Proof) {
 	v.proof.Store(p)
 	failed := v.mu.abort()
-	if v.mu.waiting = nil; p != nil {
+	v.mu.waiting = nil
+	if p != nil {
 		v.mu.voted = make([]uint64, len(p.Others))
 	}
 	v.mu.Unlock()
@@ -77,8 +78,8 @@ func (v *Votes) replaceAndUnlock(p *Proof) {
 	}
 }
 
-// valid returns the proof, unless the local term or the membership has changed since. A result other
-// than nil is therefore also this member's own vote.
+// valid returns the proof, unless the local term or the membership has changed since. A result
+// other than nil is therefore also this member's own vote.
 func (v *Votes) valid() *Proof {
 	if p := v.proof.Load(); p != nil && p.Position == v.Position() {
 		return p
@@ -94,8 +95,8 @@ func (v *Votes) Epoch() uint64 {
 	return 0
 }
 
-// Voted confirms a request if this member's vote and that of its sender are a quorum. Both arguments
-// are zero for a request without a vote.
+// Voted confirms a request if this member's vote and that of its sender are a quorum. Both
+// arguments are zero for a request without a vote.
 func (v *Votes) Voted(member, term uint64) (epoch uint64) {
 	p := v.valid()
 	if p != nil && (p.needed() == 0 || p.needed() == 1 && term == p.Term && slices.Contains(p.Others, member)) {
@@ -160,7 +161,8 @@ func (v *Votes) join(enqueue func()) (epoch uint64, immediate bool) {
 	return 0, false
 }
 
-// advance begins the next round if it is due. If the oldest round has timed out, it drops the proof.
+// advance begins the next round if it is due. If the oldest round has timed out, it drops the
+// proof.
 func (v *Votes) advance() {
 	now := time.Now()
 	v.mu.Lock()

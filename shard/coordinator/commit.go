@@ -51,8 +51,8 @@ func (g *group) confirm() error {
 	return nil
 }
 
-// requestRevisions gets n revisions, or the current revision if n is zero. That needs no quorum round
-// if all transactions were confirmed in a sequencer epoch that all owners admit.
+// requestRevisions gets n revisions, or the current revision if n is zero. That needs no quorum
+// round if all transactions were confirmed in a sequencer epoch that all owners admit.
 func (g *group) requestRevisions(ctx context.Context, n int) (ownership.Grant, error) {
 	s, epoch, auth := g.c.cfg.Sequencer, g.txns[0].ConfirmedIn, g.txns[0].Auth
 	if epoch != 0 && !slices.ContainsFunc(g.txns, func(x *txn) bool { return x.ConfirmedIn != epoch }) &&

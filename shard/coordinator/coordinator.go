@@ -80,7 +80,8 @@ type Request struct {
 	// Auth is the auth version under which the transaction was authorized.
 	Auth   uint64
 	Writer writers.Writer
-	// ConfirmedIn is the sequencer epoch in which the transaction was confirmed on arrival, or zero.
+	// ConfirmedIn is the sequencer epoch in which the transaction was confirmed on arrival, or
+	// zero.
 	ConfirmedIn uint64
 	// Done is called exactly once, and must not block. The response is nil after SubmitEvaluated.
 	Done func(response *pb.TxnResponse, revision int64, err error)

@@ -6,8 +6,8 @@ import (
 	"github.com/kvd-io/kvd/internal/syncutil"
 )
 
-// Horizon is the newest sequencer epoch that an owner has heard of. It decides whether the owner may
-// use a confirmation that a request got on arrival (see the package comment).
+// Horizon is the newest sequencer epoch that an owner has heard of. It decides whether the owner
+// may use a confirmation that a request got on arrival (see the package comment).
 type Horizon struct {
 	// state is twice the epoch, plus one once Answered has been called for that epoch.
 	state atomic.Uint64
@@ -16,8 +16,8 @@ type Horizon struct {
 // Heard must be called before the owner reads at a revision of the given sequencer epoch.
 func (h *Horizon) Heard(epoch uint64) { syncutil.RaiseAtomic(&h.state, epoch<<1) }
 
-// Answered must be called before the owner uses a response whose request began while it was serving.
-// No earlier owner can have used revisions of a later epoch than such a response has.
+// Answered must be called before the owner uses a response whose request began while it was
+// serving. No earlier owner can have used revisions of a later epoch than such a response has.
 func (h *Horizon) Answered(epoch uint64) { syncutil.RaiseAtomic(&h.state, epoch<<1|1) }
 
 // Epoch returns the only epoch whose confirmations the owner may use, or zero if there is none.

@@ -65,8 +65,8 @@ func (s *spread) checkMedian(l concurrentLoad, unit time.Duration, limit float64
 	}
 }
 
-// countConcurrentPuts checks that a put does not wait for the commits of other clients. It takes one
-// round trip for its confirmation, and one for its commit.
+// countConcurrentPuts checks that a put does not wait for the commits of other clients. It takes
+// one round trip for its confirmation, and one for its commit.
 func countConcurrentPuts(s *spread) {
 	const roundTrip, syncTime = 200 * time.Millisecond, 60 * time.Millisecond
 	leader := s.restartWithSlowDisks(0)

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-// These are the times for which writes may fail after the leader's process has exited, and after the
-// leader has gone silent. The latter is an election timeout and a few commits.
+// These are the times for which writes may fail after the leader's process has exited, and after
+// the leader has gone silent. The latter is an election timeout and a few commits.
 const exitFailover, silentFailover = 200 * time.Millisecond, 1200 * time.Millisecond
 
 // failOverFromSilentLeader cuts the power of the leader's machine and freezes the leader's process,

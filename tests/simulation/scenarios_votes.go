@@ -45,8 +45,8 @@ func (s *spread) expectNoStaleRead(via *member, revision int64) {
 	})
 }
 
-// expectNoStaleRevision starts a read of all shards at a revision that a successor has assigned. The
-// gateway itself asks the sequencer, and must not be told that this revision is in the future.
+// expectNoStaleRevision starts a read of all shards at a revision that a successor has assigned.
+// The gateway itself asks the sequencer, and must not be told that this revision is in the future.
 func (s *spread) expectNoStaleRevision(via *member, revision int64) {
 	s.working.Go(func() {
 		_ = within(callTimeout, func(ctx context.Context) error {
@@ -116,8 +116,8 @@ func voteInMinorityAfterGrowth(s *spread) {
 	s.awaitService(s.members[:s.initialMembers])
 }
 
-// delayConfirmedWrite keeps a confirmed write waiting for its latch while the sequencer is replaced.
-// The shard keeps its owner, and commits a revision of the new sequencer first.
+// delayConfirmedWrite keeps a confirmed write waiting for its latch while the sequencer is
+// replaced. The shard keeps its owner, and commits a revision of the new sequencer first.
 func delayConfirmedWrite(s *spread) {
 	s.awaitService(s.members)
 	shard := s.firstShard(s.members[0])

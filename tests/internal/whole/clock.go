@@ -25,7 +25,8 @@ func (m *Machine) RunClocks(rate float64, stop <-chan struct{}) {
 		default:
 		}
 		if gain < 0 {
-			// The member must not see its clocks go back, so it sleeps through the time that they lose.
+			// The member must not see its clocks go back, so it sleeps through the time that they
+			// lose.
 			m.Suspend()
 			time.Sleep(-gain)
 			m.Resume()
