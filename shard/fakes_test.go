@@ -129,10 +129,10 @@ func (s *fakeSequencer) Probe(context.Context) (ownership.Reading, error) {
 	return g.Reading, err
 }
 
-func (*fakeSequencer) OverlapRoundTrip() time.Duration { return 0 }
+func (*fakeSequencer) OverlapRoundTrip() time.Duration   { return 0 }
 func (*fakeSequencer) AwaitVotes(context.Context) uint64 { return 0 }
 
-func (*fakeSequencer) Voted(uint64, uint64) uint64     { return 0 }
+func (*fakeSequencer) Voted(uint64, uint64) uint64 { return 0 }
 
 func (*fakeSequencer) TryConfirmed(uint64, int, uint64) (ownership.Grant, bool, error) {
 	panic("this sequencer confirms no request on arrival")
