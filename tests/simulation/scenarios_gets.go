@@ -159,6 +159,7 @@ func (g *followerGets) withLaggingReplica() {
 
 func (g *followerGets) duringPut() {
 	g.running.Go(g.put)
+	time.Sleep(roundTrip) // the put's confirmation
 	g.startBatch()
 }
 

@@ -87,24 +87,31 @@ func raceWithRevocations(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
 	for _, key := range []string{secondShardKey, firstShardKey} {
-		for _, race := range []func(l racedLease){
-			func(l racedLease) { l.attach(key)(); l.revoke() },
-			func(l racedLease) { stagger(roundTrip/2, l.attach(key), l.revoke) },
-			func(l racedLease) { l.attach(key)(); stagger(roundTrip/2, l.attach(key+"2"), l.revoke) },
-			func(l racedLease) { l.attach(key)(); stagger(roundTrip/2, l.revoke, l.attach(key+"2")) },
-			func(l racedLease) { l.overwriteAndRevoke(key) },
-			func(l racedLease) { l.revokeAndGrantAgain(key) },
+		for _, race := range []func(l racedLease, gap time.Duration){
+			func(l racedLease, _ time.Duration) { l.attach(key)(); l.revoke() },
+			func(l racedLease, gap time.Duration) { stagger(gap, l.attach(key), l.revoke) },
+			func(l racedLease, gap time.Duration) { stagger(gap, l.revoke, l.attach(key)) },
+			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.attach(key+"2"), l.revoke) },
+			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.revoke, l.attach(key+"2")) },
+			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.detach(key), l.revoke); l.checkKept(key) },
+			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.revoke, l.detach(key)); l.checkKept(key) },
+			func(l racedLease, _ time.Duration) { l.revokeAndGrantAgain(key) },
 		} {
-			l := s.grantRaced(owner)
-			race(l)
-			l.checkNoKeys(0)
+			// The requests take different numbers of round trips before they commit.
+			for _, gap := range []time.Duration{roundTrip / 2, 3 * roundTrip / 2, 5 * roundTrip / 2} {
+				l := s.grantRaced(owner)
+				race(l, gap)
+				l.checkNoKeys(0)
+			}
 		}
 	}
 }
 
-func (l racedLease) overwriteAndRevoke(key string) {
-	l.attach(key)()
-	stagger(roundTrip/2, func() { l.do(l.via, clientv3.OpPut(key, "detached")) }, l.revoke)
+func (l racedLease) detach(key string) func() {
+	return func() { l.do(l.via, clientv3.OpPut(key, "detached")) }
+}
+
+func (l racedLease) checkKept(key string) {
 	if l.get(l.via, key).Count == 0 {
 		l.Fail("a revocation deletes key %s, which no longer has the lease", key)
 	}
