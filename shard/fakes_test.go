@@ -134,8 +134,10 @@ func (*fakeSequencer) AwaitVotes(context.Context) uint64 { return 0 }
 
 func (*fakeSequencer) Voted(uint64, uint64) uint64 { return 0 }
 
-func (*fakeSequencer) TryConfirmed(uint64, int, uint64) (ownership.Grant, bool, error) {
-	panic("this sequencer confirms no request on arrival")
+// TryConfirmed serves only reads, because AwaitVotes and Voted confirm no write.
+func (s *fakeSequencer) TryConfirmed(epoch uint64, _ int, _ uint64) (ownership.Grant, bool, error) {
+	g, ok := s.TryCurrent()
+	return g, ok && g.Reading.SeqEpoch == epoch, nil
 }
 
 func (*fakeSequencer) BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error) {
