@@ -93,8 +93,16 @@ func raceWithRevocations(s *spread) {
 			func(l racedLease, gap time.Duration) { stagger(gap, l.revoke, l.attach(key)) },
 			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.attach(key+"2"), l.revoke) },
 			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.revoke, l.attach(key+"2")) },
-			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.detach(key), l.revoke); l.checkKept(key) },
-			func(l racedLease, gap time.Duration) { l.attach(key)(); stagger(gap, l.revoke, l.detach(key)); l.checkKept(key) },
+			func(l racedLease, gap time.Duration) {
+				l.attach(key)()
+				stagger(gap, l.detach(key), l.revoke)
+				l.checkKept(key)
+			},
+			func(l racedLease, gap time.Duration) {
+				l.attach(key)()
+				stagger(gap, l.revoke, l.detach(key))
+				l.checkKept(key)
+			},
 			func(l racedLease, _ time.Duration) { l.revokeAndGrantAgain(key) },
 		} {
 			// The requests take different numbers of round trips before they commit.
