@@ -129,8 +129,16 @@ func (s *fakeSequencer) Probe(context.Context) (ownership.Reading, error) {
 	return g.Reading, err
 }
 
-func (*fakeSequencer) OverlapRoundTrip() time.Duration       { return 0 }
-func (*fakeSequencer) LocalClock() (ownership.Reading, bool) { return ownership.Reading{}, false }
+func (*fakeSequencer) OverlapRoundTrip() time.Duration   { return 0 }
+func (*fakeSequencer) AwaitVotes(context.Context) uint64 { return 0 }
+
+func (*fakeSequencer) Voted(uint64, uint64) uint64 { return 0 }
+
+// TryConfirmed serves only reads, because AwaitVotes and Voted confirm no write.
+func (s *fakeSequencer) TryConfirmed(epoch uint64, _ int, _ uint64) (ownership.Grant, bool, error) {
+	g, ok := s.TryCurrent()
+	return g, ok && g.Reading.SeqEpoch == epoch, nil
+}
 
 func (*fakeSequencer) BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error) {
 	panic("requests to this sequencer do not overlap")

@@ -65,7 +65,7 @@ func (r *lossyRun) check() {
 }
 
 func (r *lossyRun) serveParked() {
-	for _, command := range []string{"extend", "renew-begin", "renew-end"} {
+	for _, command := range []string{"extend", "confirm-begin", "confirm-end"} {
 		r.do("%s member=%d", command, r.sequencer.id)
 	}
 }
@@ -129,7 +129,7 @@ func TestLossyNetworkCausesNoStaleReadsOrRevisionGaps(t *testing.T) {
 			require.Equal(t, first+int64(i), revision, "seed %d", seed)
 		}
 		for _, m := range r.members {
-			require.Zero(t, m.client.Waiting.Load())
+			require.False(t, m.client.mu.lanes[MainLane].busy)
 			readings += m.client.mu.readings.count
 		}
 	}
