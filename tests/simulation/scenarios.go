@@ -34,11 +34,6 @@ type scenario struct {
 	smallDisks bool
 	// anyLevel makes odd seeds use the previous compatibility level instead of the newest one.
 	anyLevel bool
-	// leaseReads selects --read-mode=lease, for a scenario whose timing has no room for the
-	// sequencer's quorum round.
-	leaseReads bool
-	// anyReadMode makes even seeds use --read-mode=lease, whose shorter timing exposes other races.
-	anyReadMode bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
 	story  func(*spread)
@@ -59,17 +54,17 @@ var scenarios = []scenario{
 	{name: "saturated-disks", members: 4, shards: 4, story: saturateDisks},
 	{name: "background-sync", members: 3, shards: 1, together: true, story: powerOffAfterBackgroundSync},
 	{name: "sole-voter-sync", members: 1, shards: 1, together: true, story: powerOffSoleVoter},
-	{name: "concurrent-puts", members: 3, shards: 4, together: true, leaseReads: true, story: countConcurrentPuts},
-	{name: "concurrent-reservations", members: 3, shards: 2, together: true, leaseReads: true, story: putBetweenReservations},
-	{name: "concurrent-leases", members: 3, shards: 2, together: true, leaseReads: true, story: countConcurrentRevocations},
-	{name: "remote-owner", members: 3, shards: 6, leaseReads: true, story: countAtRemoteOwner},
-	{name: "lease-races", members: 3, shards: 2, together: true, anyReadMode: true, story: raceWithRevocations},
+	{name: "concurrent-puts", members: 3, shards: 4, together: true, story: countConcurrentPuts},
+	{name: "concurrent-reservations", members: 3, shards: 2, together: true, story: putBetweenReservations},
+	{name: "concurrent-leases", members: 3, shards: 2, together: true, story: countConcurrentRevocations},
+	{name: "remote-owner", members: 3, shards: 6, story: countAtRemoteOwner},
+	{name: "lease-races", members: 3, shards: 2, together: true, story: raceWithRevocations},
 	{name: "write-chains", members: 3, shards: 1, together: true, story: checkChains},
-	{name: "cross-shard-chains", members: 3, shards: 2, together: true, leaseReads: true, story: checkCrossShardChains},
-	{name: "early-events", members: 3, shards: 2, together: true, leaseReads: true, story: checkEarlyEvents},
+	{name: "cross-shard-chains", members: 3, shards: 2, together: true, story: checkCrossShardChains},
+	{name: "early-events", members: 3, shards: 2, together: true, story: checkEarlyEvents},
 	{name: "remote-watch", members: 5, shards: 2, together: true, story: watchWithoutReplicas},
 	{name: "outdated-gateway", members: 3, shards: 1, together: true, story: bypassAuthAtOutdatedGateway},
-	{name: "follower-gets", members: 3, shards: 2, together: true, leaseReads: true, story: checkFollowerGets},
+	{name: "follower-gets", members: 3, shards: 2, together: true, story: checkFollowerGets},
 	{name: "full-member-removed", members: 4, shards: 4, story: removeFullMember},
 	{name: "restored-volumes-3", members: 3, shards: 4, peerTLS: true, story: restoreVolumes},
 	{name: "restored-volumes-5", members: 5, shards: 3, together: true, story: restoreFiveVolumes},
@@ -85,7 +80,12 @@ var scenarios = []scenario{
 	{name: "steady-leader", members: 3, shards: 3, together: true, story: keepLeaderUnderStress},
 	{name: "paused-sequencer", members: 3, shards: 4, story: pauseSequencer},
 	{name: "suspended-leader", members: 3, shards: 2, together: true, story: suspendLeader},
-	{name: "replaced-owner", members: 5, shards: 1, together: true, anyReadMode: true, story: readAtReplacedOwner},
+	{name: "late-votes", members: 3, shards: 2, together: true, story: delayVotesOfReplacedLeader},
+	{name: "minority-votes", members: 3, shards: 1, together: true, story: voteInMinorityAfterGrowth},
+	{name: "late-confirmed-write", members: 5, shards: 1, together: true, story: delayConfirmedWrite},
+	{name: "clock-rates", members: 3, shards: 2, together: true, story: replaceLeadersWithWrongClocks},
+	{name: "failover-times", members: 3, shards: 3, together: true, story: timeFailovers},
+	{name: "replaced-owner", members: 5, shards: 1, together: true, story: readAtReplacedOwner},
 	{name: "serializable-reads", members: 3, shards: 2, together: true, story: readOwnWritesSerializably},
 	{name: "clock-set-back", members: 3, shards: 3, story: setClocksBack},
 	{name: "snapshot-and-clock", members: 3, shards: 1, together: true, story: failSnapshotThenSetClocksBack},
@@ -99,9 +99,9 @@ var scenarios = []scenario{
 	{name: "missed-tenant-moves", members: 9, shards: 1, together: true, allReplicas: true, flags: missedFlags, story: missTenantMoves},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
 	{name: "revoke-under-faults", members: 3, shards: 1, together: true, story: revokeUnderFaults},
-	{name: "round-trips", members: 3, shards: 2, together: true, leaseReads: true, story: countRoundTrips},
-	{name: "quorum-round-trips", members: 3, shards: 2, together: true, story: countRoundTrips},
-	{name: "light-load", members: 3, shards: 2, together: true, leaseReads: true, story: countUnderLightLoad},
+	{name: "round-trips", members: 3, shards: 2, together: true, story: countRoundTrips},
+	{name: "round-trips-5", members: 5, shards: 2, together: true, allReplicas: true, story: countRoundTrips},
+	{name: "light-load", members: 3, shards: 2, together: true, story: countUnderLightLoad},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},
 	{name: "move-to-full-disk", members: 4, shards: 4, story: moveToFullDisk},
@@ -111,7 +111,7 @@ var scenarios = []scenario{
 	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
 	{name: "dense-revisions-spread", members: 4, shards: 4, story: operateWithoutFaults},
 	{name: "dense-revisions-far", members: 4, shards: 4, story: operateOnLongLinks},
-	{name: "overlapping-revisions", members: 3, shards: 3, leaseReads: true, story: overlapRevisionRequests},
+	{name: "overlapping-revisions", members: 3, shards: 3, story: overlapRevisionRequests},
 	groupScenario("late-revisions", delayRevisions),
 	groupScenario("group-late-part", delayPart),
 	groupScenario("group-lost-part", losePart),
@@ -147,14 +147,11 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	for i := range c.shards {
 		s.keys = append(s.keys, fmt.Sprintf("k%02d", i))
 	}
-	p := &plan{seed: seed, initialMembers: c.members, splitKeys: s.keys[1:], leaseReads: c.leaseReads}
+	p := &plan{seed: seed, initialMembers: c.members, splitKeys: s.keys[1:]}
 	s.round = &round{plan: p, World: w, rng: rand.New(rand.NewPCG(seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
 	s.OnExit = s.exited
 	if c.smallDisks {
 		p.diskBytes = pick(s.rng, diskSizes)
-	}
-	if c.anyReadMode && seed%2 == 0 {
-		p.leaseReads = true
 	}
 	if c.anyLevel && seed%2 == 1 {
 		p.features = including(p.features, features, previousLevelFeature)
