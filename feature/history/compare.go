@@ -24,6 +24,8 @@ type comparison struct {
 	leases map[int64]struct{}
 	// existing, if not nil, is called for every Kubernetes object that will exist after the undo.
 	existing func(*object)
+	// changed, if not nil, is called for every key that differs, even if the undo does not cover it.
+	changed func(*Difference)
 	// anyKey is set once the comparison has seen any of the selected keys.
 	anyKey bool
 }
@@ -43,6 +45,9 @@ func (c *comparison) differences(ctx context.Context) iter.Seq2[*Difference, err
 			states[0] = c.req.Past(ctx)
 		} else {
 			states[0] = read(c.req.To)
+		}
+		if c.req.Reverses != 0 {
+			states = append(states, read(c.req.Reverses))
 		}
 		if c.newest > c.req.Until {
 			states = append(states, read(c.newest))
@@ -71,12 +76,23 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 	then, now := found.values[0], found.values[1]
 	present := now
 	c.anyKey = true
-	if len(found.values) > 2 {
-		present = found.values[2]
+	if c.newest > c.req.Until {
+		present = found.values[len(found.values)-1]
 	}
 	d := &Difference{Key: found.key, Then: then, Now: now}
-	if !sameContent(then, now) {
+	differs := !sameContent(then, now)
+	if differs && c.req.Reverses != 0 {
+		var err error
+		if differs, err = c.restoredByUndo(ctx, found); err != nil {
+			return nil, err
+		}
+	}
+	if differs {
 		d.then, d.now = objectOf(then), objectOf(now)
+		d.cancels = d.terminating(c.req.Namespace)
+		if c.changed != nil {
+			c.changed(d)
+		}
 		inScope, err := c.inScope(ctx, d)
 		if err != nil {
 			return nil, err
@@ -106,6 +122,16 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 	return nil, nil
 }
 
+// restoredByUndo reports whether the undo that Request.Reverses describes had a key in its plan, and
+// whether the key has the state that this undo wrote.
+func (c *comparison) restoredByUndo(ctx context.Context, found row) (bool, error) {
+	earlier := &comparison{store: c.store, req: c.req, leases: c.leases}
+	earlier.req.To, earlier.req.Until, earlier.req.Reverses = c.req.Reverses, c.req.To, 0
+	d, err := earlier.judge(ctx, row{found.key, []*mvccpb.KeyValue{found.values[2], found.values[0]}})
+	c.leases = earlier.leases
+	return d != nil && d.Left == "" && d.isRestored(found.values[1]), err
+}
+
 // leftForLease returns why a key is skipped to protect locks, or "" if it is not.
 func (c *comparison) leftForLease(ctx context.Context, d *Difference) (string, error) {
 	switch {
@@ -113,7 +139,7 @@ func (c *comparison) leftForLease(ctx context.Context, d *Difference) (string, e
 		return leftLeased, nil
 	case isLock(d.Key, d.Lease):
 		return leftReleased, nil
-	case d.Now.GetLease() == 0, c.req.WrittenByUndo:
+	case d.Now.GetLease() == 0, c.req.WrittenByUndo, c.req.Reverses != 0:
 		return "", nil
 	case c.req.Past == nil && c.req.Until == c.req.To+1:
 		// This may reverse an undo of one revision, which has attached the key to its lease.
@@ -157,7 +183,7 @@ func (c *comparison) markExisting(o *object) {
 // also sets d.Lease and, if the key must be skipped, d.Left.
 func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 	switch {
-	case c.req.DeletedOnly && d.Now != nil:
+	case c.req.DeletedOnly && c.req.Reverses == 0 && d.Now != nil && !d.cancels:
 		return false, nil
 	case c.req.Namespace != "" && !d.object().in(c.req.Namespace):
 		return false, nil

@@ -25,6 +25,8 @@ type Difference struct {
 	// step marks an intermediate write, such as the deletion that precedes restoring a recreated
 	// Kubernetes object. It does not count toward the reported progress.
 	step bool
+	// cancels is set if the write cancels the deletion of a Kubernetes object.
+	cancels bool
 }
 
 // Reasons for skipping a key. They are printed after "1 key, " or "2 keys, ".
@@ -57,10 +59,27 @@ func (d *Difference) object() *object {
 	return d.now
 }
 
-// replaced reports whether an object was deleted and recreated. It has the same key but a new UID,
-// so Kubernetes treats it as a different object.
+// replaced reports whether the current object must be deleted before the earlier one is restored.
+// That is so if it was recreated with a new UID, so that Kubernetes treats it as a different object.
+// It is also so for a terminating pod, which a kubelet would never start again.
 func (d *Difference) replaced() bool {
-	return d.then != nil && d.now != nil && d.then.uid != d.now.uid
+	if d.then == nil || d.now == nil || d.then.encrypted != d.now.encrypted {
+		return false
+	}
+	return d.then.uid != d.now.uid || d.cancels && d.now.is(kindPod)
+}
+
+// terminating reports whether Kubernetes has begun to delete the object since the revision to
+// restore. An encrypted object does not show that. The namespace that the user has asked to restore
+// then counts as terminating if it has changed at all.
+func (d *Difference) terminating(namespace string) bool {
+	switch {
+	case d.then == nil || d.now == nil || d.then.deleting:
+		return false
+	case d.now.encrypted:
+		return d.now.isNamespace(namespace) && d.Then.CreateRevision == d.Now.CreateRevision
+	}
+	return d.then.uid == d.now.uid && (d.now.deleting || d.now.finalized && !d.then.finalized)
 }
 
 // unchangedSinceUntil reports whether the key's current version, present, is still the version that

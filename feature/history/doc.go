@@ -31,12 +31,23 @@
 //   - An API server resumes a watch after the last revision that it has seen, so it would miss the
 //     rest of a shared revision.
 //   - The garbage collector deletes objects whose owner it cannot find.
-//   - A namespace is written last: while it is missing, controllers create nothing in it.
+//   - A deleted namespace is written last: while it is missing, controllers create nothing in it.
+//   - A terminating namespace is written first: Kubernetes deletes whatever is restored in it.
+//
+// Kubernetes marks an object for deletion before it deletes the key. Such an object counts as
+// deleted, and [FindDeletion] finds the write that marked it.
+//
+// # Undo into etcd
+//
+// With an [Etcd] as the store, kvctl runs the same planner and writer in its own process. The
+// revisions that etcd has compacted come from a [Copy], which is a standby or its backup. A copy has
+// etcd's revision numbers, which [Etcd.Verify] checks first. It may lag, because the revisions that
+// it lacks are read from etcd. Parts have up to 128 keys, and [Request.Reverses] reverses an undo.
 //
 // # Invariants
 //
-// Every write is guarded by a compare. At most one part is in memory. Planning and writing never
-// read the clock.
+// Every write is guarded by a compare. At most one part is in memory. What an undo writes does not
+// depend on the clock.
 //
 // # Related packages
 //

@@ -16,7 +16,25 @@ type object struct {
 	owners          []string
 	// deleting is set if the object has a deletionTimestamp.
 	deleting bool
+	// encrypted is set if the value is unreadable. The object then has no UID and no owners, and
+	// only some kinds are known.
+	encrypted bool
+	// finalized is set for a namespace without finalizers, which Kubernetes removes at the end of a
+	// deletion.
+	finalized bool
+	volume    volume
 }
+
+// volume holds the fields of a PersistentVolume that show whether its data still exists.
+type volume struct{ claimNamespace, claimName, reclaimPolicy, phase string }
+
+// The kinds of the core group that an undo treats specially.
+const (
+	kindNamespace = "Namespace"
+	kindPod       = "Pod"
+	kindVolume    = "PersistentVolume"
+	kindClaim     = "PersistentVolumeClaim"
+)
 
 var (
 	protobufMark  = []byte("k8s\x00")
@@ -39,12 +57,44 @@ func parseObject(key, value []byte) *object {
 	return nil
 }
 
-// objectFromKey derives an encrypted object's identity from its key, which ends with the namespace,
-// if any, and the name.
+// resources maps the directories of built-in resources to the kinds that an undo must recognize.
+var resources = map[string]struct{ group, kind string }{
+	"namespaces":             {"", kindNamespace},
+	"pods":                   {"", kindPod},
+	"persistentvolumes":      {"", kindVolume},
+	"persistentvolumeclaims": {"", kindClaim},
+	"events":                 {"", "Event"},
+	"leases":                 {"coordination.k8s.io", "Lease"},
+	"replicasets":            {"apps", "ReplicaSet"},
+	"controllerrevisions":    {"apps", "ControllerRevision"},
+	"jobs":                   {"batch", "Job"},
+	"endpointslices":         {"discovery.k8s.io", "EndpointSlice"},
+}
+
+// DefaultRegistry is the prefix of an API server's keys, unless its --etcd-prefix sets another.
+const DefaultRegistry = "/registry/"
+
+// cutRegistry splits a key after the API server's prefix. That prefix ends with DefaultRegistry, or
+// else it is taken to be the first directory.
+func cutRegistry(key string) (registry, rest string) {
+	_, rest, found := strings.Cut(key, DefaultRegistry)
+	if !found {
+		_, rest, _ = strings.Cut(strings.TrimPrefix(key, "/"), "/")
+	}
+	return strings.TrimSuffix(key, rest), rest
+}
+
+// objectFromKey derives an encrypted object's identity from its key. After the API server's prefix,
+// a key is [GROUP/]RESOURCE/[NAMESPACE/]NAME.
 func objectFromKey(key []byte) *object {
-	parts := strings.Split(string(key), "/")
-	o := &object{name: parts[len(parts)-1]}
-	if len(parts) > 4 { // the key includes a namespace, as in "/registry/secrets/NAMESPACE/NAME"
+	_, rest := cutRegistry(string(key))
+	parts := strings.Split(rest, "/")
+	known := resources[parts[0]]
+	o := &object{group: known.group, kind: known.kind, name: parts[len(parts)-1], encrypted: true}
+	if strings.Contains(parts[0], ".") {
+		o.group, parts = parts[0], parts[1:]
+	}
+	if len(parts) > 2 {
 		o.namespace = parts[len(parts)-2]
 	}
 	return o
@@ -70,6 +120,20 @@ func parseJSON(value []byte) *object {
 	for _, owner := range m.OwnerReferences {
 		o.owners = append(o.owners, owner.UID)
 	}
+	if o.is(kindNamespace) || o.is(kindVolume) {
+		var rest struct {
+			Spec struct {
+				Finalizers                    []string
+				ClaimRef                      struct{ Namespace, Name string }
+				PersistentVolumeReclaimPolicy string
+			}
+			Status struct{ Phase string }
+		}
+		_ = json.Unmarshal(value, &rest) // a field of another type stays empty
+		if o.finalized = o.is(kindNamespace) && len(rest.Spec.Finalizers) == 0; o.is(kindVolume) {
+			o.volume = volume{rest.Spec.ClaimRef.Namespace, rest.Spec.ClaimRef.Name, rest.Spec.PersistentVolumeReclaimPolicy, rest.Status.Phase}
+		}
+	}
 	return o
 }
 
@@ -85,27 +149,31 @@ func groupOf(apiVersion string) string {
 // parseProtobuf parses a runtime.Unknown, whose raw field holds the object. Field 1 of every kind
 // is its ObjectMeta. A truncated value yields an object with missing fields.
 func parseProtobuf(value []byte) *object {
-	o := &object{}
-	eachField(value, func(number protowire.Number, field []byte) {
-		switch number {
-		case 1: // typeMeta
-			eachField(field, func(number protowire.Number, field []byte) {
-				switch number {
-				case 1:
-					o.group = groupOf(string(field))
-				case 2:
-					o.kind = string(field)
-				}
-			})
-		case 2: // raw
-			eachField(field, func(number protowire.Number, field []byte) {
-				if number == 1 {
-					eachField(field, o.addMeta)
-				}
-			})
-		}
-	})
+	o := &object{group: groupOf(string(fieldAt(value, 1, 1))), kind: string(fieldAt(value, 1, 2))}
+	eachField(fieldAt(value, 2, 1), o.addMeta)
+	// Fields 2 and 3 of an object are its spec and its status.
+	text := func(path ...protowire.Number) string { return string(fieldAt(fieldAt(value, 2), path...)) }
+	switch {
+	case o.is(kindNamespace):
+		o.finalized = text(2, 1) == ""
+	case o.is(kindVolume):
+		o.volume = volume{claimNamespace: text(2, 4, 2), claimName: text(2, 4, 3), reclaimPolicy: text(2, 5), phase: text(3, 1)}
+	}
 	return o
+}
+
+// fieldAt returns a length-delimited field of nested messages, or nil if it is missing.
+func fieldAt(message []byte, path ...protowire.Number) []byte {
+	for _, wanted := range path {
+		outer := message
+		message = nil
+		eachField(outer, func(number protowire.Number, field []byte) {
+			if number == wanted {
+				message = field
+			}
+		})
+	}
+	return message
 }
 
 // addMeta parses one field of ObjectMeta.
@@ -161,8 +229,11 @@ func (o *object) in(namespace string) bool {
 }
 
 func (o *object) isNamespace(name string) bool {
-	return o.kind == "Namespace" && o.group == "" && o.name == name
+	return o.is(kindNamespace) && o.name == name
 }
+
+// is reports whether o is an object of a kind in the core group.
+func (o *object) is(kind string) bool { return o != nil && o.kind == kind && o.group == "" }
 
 // managed returns the reason for skipping an object that Kubernetes manages itself, or "".
 func (o *object) managed() string {
@@ -170,7 +241,7 @@ func (o *object) managed() string {
 	case o == nil:
 	case o.kind == "Event" && (o.group == "" || o.group == "events.k8s.io"), o.kind == "Lease" && o.group == "coordination.k8s.io":
 		return leftEphemeral
-	case o.kind == "Pod" && o.group == "" && len(o.owners) > 0:
+	case o.is(kindPod) && len(o.owners) > 0:
 		// Do not restore or delete pods that have an owner. Their controllers replace pods
 		// immediately, and a kubelet never restarts a pod that it has terminated.
 		return leftManagedPod

@@ -30,7 +30,8 @@ type ownerGraph struct {
 	// namespaces is set if the undo restores a namespace. Namespaces are written after all other
 	// objects.
 	namespaces bool
-	last       int
+	// first and last are the lowest and the highest level.
+	first, last int
 }
 
 type dependent struct {
@@ -57,6 +58,7 @@ func (f *ownerGraph) markExisting(o *object) {
 func (f *ownerGraph) add(d *Difference) {
 	o := d.object()
 	f.namespaces = f.namespaces || d.restoresNamespace()
+	f.first, f.last = min(f.first, d.fixedLevel()), max(f.last, d.fixedLevel())
 	if o.uid == "" || len(o.owners) == 0 {
 		return
 	}
@@ -78,7 +80,26 @@ func (f *ownerGraph) check() error {
 // written last, because as long as a namespace is missing, controllers cannot recreate the objects
 // that the undo is about to restore in it.
 func (d *Difference) restoresNamespace() bool {
-	return d.Now == nil && d.then != nil && d.then.isNamespace(d.then.name)
+	return d.Now == nil && d.then.is(kindNamespace)
+}
+
+// fixedLevel returns the level of an object that has no known owners.
+//
+// A terminating namespace precedes all other objects, because Kubernetes deletes whatever is
+// restored in it. The owner references of an encrypted object are unreadable, so the usual order of
+// ownership applies: custom resources, built-in ones, those that controllers create, and pods.
+func (d *Difference) fixedLevel() int {
+	switch o := d.object(); {
+	case d.cancels && o.is(kindNamespace):
+		return -1
+	case !o.encrypted || o.kind == "" && o.group != "":
+		return 0
+	case o.is(kindPod):
+		return 3
+	case o.group != "":
+		return 2
+	}
+	return 1
 }
 
 // arrange computes the write order. It gives every object a higher level number than its owners,
@@ -105,18 +126,17 @@ func (f *ownerGraph) arrange() {
 }
 
 // level returns a Kubernetes object's position in the order in which the undo writes objects.
-// Objects without owner references come first, at level 0. The exception is a restored namespace,
-// which comes last.
+// A restored namespace comes last.
 func (f *ownerGraph) level(d *Difference) int {
 	if d.restoresNamespace() {
 		return f.last
 	}
-	if o := d.object(); o.uid != "" {
+	if o := d.object(); o.uid != "" && d.fixedLevel() == 0 {
 		if r := f.owned[f.id(o.uid)]; r != nil {
 			return r.level
 		}
 	}
-	return 0
+	return d.fixedLevel()
 }
 
 // orphans returns the sorted keys of the restored objects that will have no existing owner after

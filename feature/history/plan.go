@@ -16,6 +16,9 @@ const (
 	wholeKeys  = 4000
 	wholeBytes = 8 << 20
 	partKeys   = 1000
+	// By default, etcd accepts 128 operations and 1.5 MiB in a transaction.
+	etcdKeys  = 128
+	etcdBytes = 1 << 20
 
 	// exampleCount is the number of example differences in a plan. Their values are truncated to
 	// exampleBytes.
@@ -72,8 +75,7 @@ type survey struct {
 	values   int64
 	examples map[kvdpb.UndoDifference_Change][]*kvdpb.UndoDifference
 	notes    map[string]*kvdpb.UndoNote
-	// hasNamespace is set if the requested namespace will exist after the undo.
-	hasNamespace bool
+	outlook  outlook
 }
 
 func newSurvey(c *comparison) *survey {
@@ -83,8 +85,9 @@ func newSurvey(c *comparison) *survey {
 	}
 	c.existing = func(o *object) {
 		s.ownerGraph.markExisting(o)
-		s.hasNamespace = s.hasNamespace || o.isNamespace(c.req.Namespace)
+		s.noteExisting(o)
 	}
+	c.changed = s.noteChanged
 	return s
 }
 
@@ -116,16 +119,14 @@ func (s *survey) add(d *Difference) {
 	if o == nil {
 		s.keys++
 		s.bytes += int64(d.size())
-		if !s.last.take(d, partKeys) {
+		if !s.last.take(d, s.limit(partKeys)) {
 			s.parts++
 		}
 		return
 	}
 	s.objects++
 	s.ownerGraph.add(d)
-	if d.then != nil && d.then.deleting {
-		s.note(warnDeleting, string(d.Key))
-	}
+	s.noteWritten(d)
 }
 
 func (s *survey) note(text, key string) {
@@ -141,7 +142,18 @@ func (s *survey) note(text, key string) {
 }
 
 // whole reports whether all keys other than Kubernetes objects fit in one transaction.
-func (s *survey) whole() bool { return s.keys <= wholeKeys && s.bytes <= wholeBytes }
+func (s *survey) whole() bool {
+	limit := s.limit(wholeKeys)
+	return s.keys <= int64(limit.keys) && s.bytes <= int64(limit.bytes)
+}
+
+// limit returns the maximum size of a transaction that is to have up to the given number of keys.
+func (s *survey) limit(keys int) partSize {
+	if s.req.EtcdLimits {
+		return partSize{etcdKeys, etcdBytes}
+	}
+	return partSize{keys, wholeBytes}
+}
 
 // revisions returns how many revisions the undo will use, assuming that no key changes in the
 // meantime and no object was recreated.
@@ -155,11 +167,10 @@ func (s *survey) revisions() int64 {
 // partSize is the size of the batch of keys that is being collected for one transaction.
 type partSize struct{ keys, bytes int }
 
-// take adds the key of d to the current batch and returns true. The parameter "keys" is the maximum
-// number of keys per batch. If the key does not fit or is the very first key, take starts a new
-// batch with it and returns false.
-func (r *partSize) take(d *Difference, keys int) (fits bool) {
-	fits = r.keys > 0 && r.keys < keys && r.bytes+d.size() <= wholeBytes
+// take adds the key of d to the current batch and returns true. If the key does not fit within the
+// limit or is the very first key, take starts a new batch with it and returns false.
+func (r *partSize) take(d *Difference, limit partSize) (fits bool) {
+	fits = r.keys > 0 && r.keys < limit.keys && r.bytes+d.size() <= limit.bytes
 	if !fits {
 		*r = partSize{}
 	}
@@ -167,12 +178,6 @@ func (r *partSize) take(d *Difference, keys int) (fits bool) {
 	r.bytes += d.size()
 	return fits
 }
-
-const (
-	warnDeleting  = "already being deleted at that time: Kubernetes will finish the deletion, so choose an earlier time"
-	warnOrphan    = "owned by an object that is not among these keys: unless the owner exists elsewhere, Kubernetes deletes its dependents"
-	warnNamespace = "the namespace itself is not among these keys: undo a shorter prefix, or create the namespace"
-)
 
 func (s *survey) plan() *kvdpb.UndoPlan {
 	p := &kvdpb.UndoPlan{
@@ -183,23 +188,19 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 	for _, c := range p.Directories {
 		sum(p.Total, c)
 	}
-	for _, key := range s.ownerGraph.orphans() {
-		s.note(warnOrphan, key)
-	}
-	if s.req.Namespace != "" && s.objects > 0 && !s.hasNamespace {
-		p.Warnings = append(p.Warnings, &kvdpb.UndoNote{Text: warnNamespace})
-	}
-	for _, text := range []string{warnDeleting, warnOrphan} {
-		if n := s.notes[text]; n != nil {
-			p.Warnings = append(p.Warnings, n)
-		}
-	}
-	for _, text := range []string{leftSince, leftLeased, leftReleased, leftLease, leftManagedPod, leftEphemeral, leftUnknown} {
-		if n := s.notes[text]; n != nil {
-			p.Left = append(p.Left, n)
-		}
-	}
+	p.Warnings, p.Terminating = s.warnings(), s.notes[warnCanceled].GetKeys()
+	p.Left = s.notesOf(leftSince, leftLeased, leftReleased, leftLease, leftManagedPod, leftEphemeral, leftUnknown)
 	return p
+}
+
+// notesOf returns the notes that have one of the texts.
+func (s *survey) notesOf(texts ...string) (notes []*kvdpb.UndoNote) {
+	for _, text := range texts {
+		if n := s.notes[text]; n != nil {
+			notes = append(notes, n)
+		}
+	}
+	return notes
 }
 
 // chosen selects the example differences that the plan shows. It spreads them as evenly as possible

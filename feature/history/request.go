@@ -24,7 +24,7 @@ type Request struct {
 	// Past, if not nil, supplies the state to restore when the cluster no longer has revision To.
 	// It yields at least the selected keys, in key order.
 	Past func(context.Context) iter.Seq2[*mvccpb.KeyValue, error]
-	// DeletedOnly restores only deleted keys, and leaves existing keys unchanged.
+	// DeletedOnly restores only deleted keys, and Kubernetes objects that are being deleted.
 	DeletedOnly bool
 	// WithoutLease restores keys whose lease has expired, without a lease, instead of skipping
 	// them.
@@ -36,6 +36,12 @@ type Request struct {
 	// WrittenByUndo limits the undo to the keys whose last change up to Until was made by an
 	// earlier undo.
 	WrittenByUndo bool
+	// Reverses replaces WrittenByUndo in a cluster that does not record writers. If it is not 0, the
+	// undo is limited to the keys that an earlier undo from revision To back to revision Reverses
+	// has restored. DeletedOnly then describes that earlier undo.
+	Reverses int64
+	// EtcdLimits keeps each transaction within etcd's default limits.
+	EtcdLimits bool
 	// oneKey and hasRange report which fields the API's request had. The plan echoes them.
 	oneKey, hasRange bool
 }
@@ -69,7 +75,7 @@ type Store interface {
 	// Read iterates in key order over the keys of a range (see Request.Range), as of a revision. It
 	// stops after an error.
 	Read(ctx context.Context, key, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error]
-	// Txn executes a transaction of any size. It returns etcd's errors.
+	// Txn executes a transaction. It returns etcd's errors.
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
 	// Leases returns the IDs of all live leases.
 	Leases(ctx context.Context) (map[int64]struct{}, error)
@@ -95,7 +101,7 @@ func (r *Request) begin(ctx context.Context, store Store) (newest int64, err err
 	switch {
 	case own && r.To > newest || r.Until > newest:
 		return 0, rpctypes.ErrGRPCFutureRev
-	case own && (r.To <= 0 || r.To > r.Until):
+	case own && (r.To <= 0 || r.To > r.Until), r.Reverses < 0 || r.Reverses > max(r.To, 0):
 		return 0, ErrRevisions
 	}
 	return newest, nil

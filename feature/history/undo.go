@@ -88,12 +88,12 @@ func (s *undoServer) Plan(ctx context.Context, req *kvdpb.UndoRequest) (plan *kv
 // Differences implements kvdpb.UndoServer.
 func (s *undoServer) Differences(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error {
 	return s.serve(stream.Context(), req, func(store Store, request Request) error {
-		return sendDifferences(stream.Context(), store, request, stream.Send)
+		return SendDifferences(stream.Context(), store, request, stream.Send)
 	})
 }
 
-// sendDifferences sends every key that an undo would change, in batches.
-func sendDifferences(ctx context.Context, store Store, request Request, send func(*kvdpb.UndoDifferences) error) error {
+// SendDifferences sends every key that an undo would change, in batches.
+func SendDifferences(ctx context.Context, store Store, request Request, send func(*kvdpb.UndoDifferences) error) error {
 	some := &kvdpb.UndoDifferences{}
 	err := Differences(ctx, store, request, func(d *Difference) error {
 		if some.Keys = append(some.Keys, d.Message(0)); len(some.Keys) < keysPerMessage {

@@ -31,7 +31,7 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 		return status.Error(codes.InvalidArgument, "kvd: the first message has no request")
 	}
 	return s.serve(stream.Context(), request.Request, func(store Store, req Request) error {
-		req.Past = c.keys
+		req.Past = func(context.Context) iter.Seq2[*mvccpb.KeyValue, error] { return Pages(c.page) }
 		switch request.Step {
 		case kvdpb.UndoFromBackupRequest_PLAN:
 			plan, err := Look(stream.Context(), store, req)
@@ -40,7 +40,7 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 			}
 			return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Plan{Plan: plan}})
 		case kvdpb.UndoFromBackupRequest_DIFFERENCES:
-			return sendDifferences(stream.Context(), store, req, func(some *kvdpb.UndoDifferences) error {
+			return SendDifferences(stream.Context(), store, req, func(some *kvdpb.UndoDifferences) error {
 				return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Differences{Differences: some}})
 			})
 		case kvdpb.UndoFromBackupRequest_WRITE:
@@ -67,13 +67,13 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupResponse) error {
 	return c.stream.Send(m)
 }
 
-// keys iterates over the keys of the backup, which it requests from the client page by page. It
-// implements Request.Past.
-func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
+// Pages iterates over the keys of a backup. next returns the first or the next page of them, and no
+// keys at the end.
+func Pages(next func(first bool) ([]*kvdpb.HistoryKey, error)) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		var last []byte
 		for first := true; ; first = false {
-			page, err := c.page(first)
+			page, err := next(first)
 			if err != nil {
 				yield(nil, err)
 				return
@@ -99,6 +99,7 @@ func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 	}
 }
 
+// page requests a page of keys from the client.
 func (c *backupCall) page(first bool) ([]*kvdpb.HistoryKey, error) {
 	wanted := &kvdpb.UndoPageWanted{First: first}
 	if err := c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Wanted{Wanted: wanted}}); err != nil {

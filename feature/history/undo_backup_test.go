@@ -57,7 +57,7 @@ func TestUndoReadsBackupKeysInPagesAndRejectsInvalidPages(t *testing.T) {
 		for range 2 {
 			got := 0
 			var failed error
-			for kv, err := range c.keys(t.Context()) {
+			for kv, err := range Pages(c.page) {
 				failed = err
 				if err == nil {
 					require.Equal(t, "v", string(kv.Value))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -17,6 +18,8 @@ const (
 	objectsAtATime = 16
 	// reportEvery is the number of written or skipped keys between progress reports.
 	reportEvery = 500
+	// replaceTimeout limits the two writes that replace a Kubernetes object.
+	replaceTimeout = time.Minute
 )
 
 // Write executes an undo and reports its progress to tell. req.Until must be set. After an error,
@@ -38,8 +41,8 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	w := &writer{survey: s, tell: tell, begun: begun}
 	w.mu.progress.Total = s.keys + s.objects
 	s.ownerGraph.arrange()
-	s.existing = nil
-	for level := 0; level <= s.ownerGraph.last; level++ {
+	s.existing, s.changed = nil, nil
+	for level := s.ownerGraph.first; level <= s.ownerGraph.last; level++ {
 		if err := w.level(ctx, level); err != nil {
 			return err
 		}
@@ -75,9 +78,9 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 	}()
 	var part []*Difference
 	var used partSize
-	most := partKeys
+	most := w.limit(partKeys)
 	if w.whole() {
-		most = wholeKeys
+		most = w.limit(wholeKeys)
 	}
 	for d, err := range w.differences(ctx) {
 		switch {
@@ -90,7 +93,7 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 				group.Go(func() error { return w.object(ctx, d) })
 			}
 			continue
-		case level > 0:
+		case level != 0:
 			continue
 		}
 		if !used.take(d, most) {
@@ -104,13 +107,18 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 	return w.part(ctx, part)
 }
 
-// object writes one Kubernetes object. If the object has been deleted and recreated under the same
-// key, the current object is deleted first, because Kubernetes assumes that an object's UID never
-// changes.
+// object writes one Kubernetes object. It deletes the current object first if that is necessary
+// (see Difference.replaced).
 func (w *writer) object(ctx context.Context, d *Difference) error {
 	if !d.replaced() {
 		return w.part(ctx, []*Difference{d})
 	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	// An interruption between the two writes would leave neither object.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replaceTimeout)
+	defer cancel()
 	remove := &Difference{Key: d.Key, Now: d.Now, now: d.now, step: true}
 	if err := w.part(ctx, []*Difference{remove}); err != nil {
 		return err

@@ -361,7 +361,8 @@ type UndoRequest struct {
 	To int64 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
 	// until is the last revision to undo, or 0 for the newest. Later writes are kept.
 	Until int64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
-	// deleted_only restores only deleted keys, and changes no existing key.
+	// deleted_only restores only deleted keys, and Kubernetes objects whose deletion is in progress.
+	// It changes no other existing key.
 	DeletedOnly bool `protobuf:"varint,4,opt,name=deleted_only,json=deletedOnly,proto3" json:"deleted_only,omitempty"`
 	// without_lease restores keys whose lease has expired, without a lease. By default they are
 	// skipped.
@@ -517,7 +518,10 @@ type UndoPlan struct {
 	// one_key is set if the request has a key.
 	OneKey bool `protobuf:"varint,12,opt,name=one_key,json=oneKey,proto3" json:"one_key,omitempty"`
 	// has_range is set if the request has a range_start.
-	HasRange      bool `protobuf:"varint,13,opt,name=has_range,json=hasRange,proto3" json:"has_range,omitempty"`
+	HasRange bool `protobuf:"varint,13,opt,name=has_range,json=hasRange,proto3" json:"has_range,omitempty"`
+	// terminating is the number of Kubernetes objects whose deletion the undo cancels. Kubernetes may
+	// delete further objects until it notices that, and another undo has to restore those.
+	Terminating   int64 `protobuf:"varint,14,opt,name=terminating,proto3" json:"terminating,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -641,6 +645,13 @@ func (x *UndoPlan) GetHasRange() bool {
 		return x.HasRange
 	}
 	return false
+}
+
+func (x *UndoPlan) GetTerminating() int64 {
+	if x != nil {
+		return x.Terminating
+	}
+	return 0
 }
 
 // UndoCount counts keys.
@@ -1069,7 +1080,7 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\vrange_start\x18\n" +
 	" \x01(\fR\n" +
 	"rangeStart\x12\x1b\n" +
-	"\trange_end\x18\v \x01(\fR\brangeEnd\"\xbc\x03\n" +
+	"\trange_end\x18\v \x01(\fR\brangeEnd\"\xde\x03\n" +
 	"\bUndoPlan\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\x03R\x02to\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\x12&\n" +
@@ -1084,7 +1095,8 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	" \x01(\bR\rwrittenByUndo\x12\x17\n" +
 	"\ano_keys\x18\v \x01(\bR\x06noKeys\x12\x17\n" +
 	"\aone_key\x18\f \x01(\bR\x06oneKey\x12\x1b\n" +
-	"\thas_range\x18\r \x01(\bR\bhasRange\"\x8b\x01\n" +
+	"\thas_range\x18\r \x01(\bR\bhasRange\x12 \n" +
+	"\vterminating\x18\x0e \x01(\x03R\vterminating\"\x8b\x01\n" +
 	"\tUndoCount\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\fR\tdirectory\x12\x12\n" +
 	"\x04back\x18\x02 \x01(\x03R\x04back\x12\x18\n" +

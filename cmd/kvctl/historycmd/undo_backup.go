@@ -13,6 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
@@ -21,7 +23,8 @@ import (
 )
 
 // runFromBackup runs an undo whose earlier state is read from a backup.
-func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+func (u *undoRun) runFromBackup(ctx context.Context, client *clientv3.Client) (err error) {
+	conn := client.ActiveConnection()
 	at, err := cli.ParseTime(u.to, u.now())
 	if err != nil {
 		return cli.WithExitCode(cobrautl.ExitBadArgs, err)
@@ -33,13 +36,22 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 	}
 	// The command that resumes an interrupted undo must read the same timeline.
 	u.from, u.backup.Timeline = b.Where.String(), wanted.Catalog.Timeline.String()
+	if u.searches() {
+		if err := u.findDeletion(backupVersions(ctx, wanted)); err != nil {
+			return err
+		}
+		wanted = archive.Wanted{From: wanted.From, Catalog: wanted.Catalog, Revision: u.req.To}
+	}
 	u.req.To, wanted.Prefix = wanted.Revision, commonPrefix(u.req)
+	if !at.IsZero() {
+		u.understood = output.FormatTime(at)
+	}
+	if _, err := u.history.Reach(ctx, &kvdpb.HistoryReachRequest{}); status.Code(err) == codes.Unimplemented || u.reverses != 0 {
+		return u.runFromBackupIntoEtcd(ctx, client, wanted)
+	}
 	until, err := u.untilInBackup(ctx, wanted)
 	if err != nil {
 		return err
-	}
-	if !at.IsZero() {
-		u.understood = output.FormatTime(at)
 	}
 	fmt.Fprintf(u.messages, "Reading revision %d from the backup.\n", wanted.Revision)
 	past, err := archive.ReadPast(ctx, wanted, cli.TempDir())
@@ -62,12 +74,19 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 	return u.run(ctx)
 }
 
-// fromFlags returns the flags that select the same backup in a suggested command.
-func (u *undoRun) fromFlags() string {
+// fromFlags returns the flags that select the same backup or standby in a suggested command, with
+// the given value for --reverses.
+func (u *undoRun) fromFlags(reverses int64) string {
 	if u.from == "" {
 		return ""
 	}
-	flags := " --from " + output.ShellWord(u.from) + " --timeline " + u.backup.Timeline
+	flags := " --from " + output.ShellWord(u.from) + u.standby.String()
+	if u.backup.Timeline != "" {
+		flags += " --timeline " + u.backup.Timeline
+	}
+	if reverses != 0 {
+		flags += fmt.Sprintf(" --reverses %d", reverses)
+	}
 	for _, path := range u.backup.Identities {
 		flags += " --identity " + output.ShellWord(path)
 	}
@@ -82,39 +101,40 @@ type backupUndo struct {
 	messages io.Writer
 }
 
-func (u *backupUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (*kvdpb.UndoPlan, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	call, err := u.begin(ctx, kvdpb.UndoFromBackupRequest_PLAN, req, opts)
-	if err != nil {
-		return nil, err
-	}
-	m, err := call.response()
+func (u *backupUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest) (plan *kvdpb.UndoPlan, _ error) {
+	err := u.call(ctx, kvdpb.UndoFromBackupRequest_PLAN, req, func(m *kvdpb.UndoFromBackupResponse) error {
+		plan = m.GetPlan()
+		return nil
+	})
 	if k, ok := u.past.(*keptSince); ok && err == nil && k.kept > 0 {
 		fmt.Fprintf(u.messages, "Left as it is: %s that changed again after --until.\n", output.FormatCount(k.kept, "key"))
 	}
-	return m.GetPlan(), err
+	return plan, err
 }
 
-func (u *backupUndo) Differences(
-	ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption,
-) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error) {
-	call, err := u.begin(ctx, kvdpb.UndoFromBackupRequest_DIFFERENCES, req, opts)
-	return &responses[kvdpb.UndoDifferences]{call, (*kvdpb.UndoFromBackupResponse).GetDifferences}, err
+func (u *backupUndo) Differences(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoDifferences) error) error {
+	return u.call(ctx, kvdpb.UndoFromBackupRequest_DIFFERENCES, req, func(m *kvdpb.UndoFromBackupResponse) error { return tell(m.GetDifferences()) })
 }
 
-func (u *backupUndo) Write(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoProgress], error) {
-	call, err := u.begin(ctx, kvdpb.UndoFromBackupRequest_WRITE, req, opts)
-	return &responses[kvdpb.UndoProgress]{call, (*kvdpb.UndoFromBackupResponse).GetProgress}, err
+func (u *backupUndo) Write(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoProgress) error) error {
+	return u.call(ctx, kvdpb.UndoFromBackupRequest_WRITE, req, func(m *kvdpb.UndoFromBackupResponse) error { return tell(m.GetProgress()) })
 }
 
-func (u *backupUndo) begin(ctx context.Context, step kvdpb.UndoFromBackupRequest_Step, req *kvdpb.UndoRequest, opts []grpc.CallOption) (*backupCall, error) {
-	stream, err := u.client.FromBackup(ctx, opts...)
+// call runs one step, and passes its results to tell.
+func (u *backupUndo) call(
+	ctx context.Context, step kvdpb.UndoFromBackupRequest_Step, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoFromBackupResponse) error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := u.client.FromBackup(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	call := &backupCall{stream, u.past}
-	return call, call.send(&kvdpb.UndoFromBackupRequest{Step: step, Request: req})
+	if err := call.send(&kvdpb.UndoFromBackupRequest{Step: step, Request: req}); err != nil {
+		return err
+	}
+	return receiveAll(call.response, tell)
 }
 
 // backupCall is a FromBackup stream, on which the server requests pages of the backup's keys.
@@ -146,21 +166,6 @@ func (c *backupCall) response() (*kvdpb.UndoFromBackupResponse, error) {
 			return nil, err
 		}
 	}
-}
-
-// responses adapts a backupCall to a stream of responses of type T.
-type responses[T any] struct {
-	*backupCall
-	of func(*kvdpb.UndoFromBackupResponse) *T
-}
-
-// Recv implements grpc.ServerStreamingClient.
-func (a *responses[T]) Recv() (*T, error) {
-	m, err := a.response()
-	if err != nil {
-		return nil, err
-	}
-	return a.of(m), nil
 }
 
 const (

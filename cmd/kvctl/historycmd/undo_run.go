@@ -2,7 +2,6 @@ package historycmd
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,24 +15,63 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/backupcmd"
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/cmd/kvctl/migratecmd"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
-	"github.com/kvd-io/kvd/internal/activity"
 	"github.com/kvd-io/kvd/internal/textutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// undoCalls is the subset of kvdpb.UndoClient that the command uses.
+// undoCalls are the steps of an undo, as in kvdpb.UndoClient. They run in a member, or in kvctl for
+// an undo into etcd.
 type undoCalls interface {
-	Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (*kvdpb.UndoPlan, error)
-	Differences(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error)
-	Write(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoProgress], error)
+	Plan(ctx context.Context, req *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error)
+	Differences(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoDifferences) error) error
+	Write(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoProgress) error) error
+}
+
+// serverUndo implements undoCalls for an undo from the cluster's own history.
+type serverUndo struct{ client kvdpb.UndoClient }
+
+func (u serverUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error) {
+	return u.client.Plan(ctx, req)
+}
+
+func (u serverUndo) Differences(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoDifferences) error) error {
+	stream, err := u.client.Differences(ctx, req)
+	if err != nil {
+		return err
+	}
+	return receiveAll(stream.Recv, tell)
+}
+
+func (u serverUndo) Write(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoProgress) error) error {
+	stream, err := u.client.Write(ctx, req)
+	if err != nil {
+		return err
+	}
+	return receiveAll(stream.Recv, tell)
+}
+
+// receiveAll passes all messages of a stream to tell.
+func receiveAll[T any](receive func() (T, error), tell func(T) error) error {
+	for {
+		m, err := receive()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = tell(m)
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // undoRun holds the state of one run of `kvctl undo`.
@@ -43,9 +81,16 @@ type undoRun struct {
 	req     *kvdpb.UndoRequest
 	// to and until are the values of --to and --until. req holds the corresponding revisions.
 	to, until string
-	// from is the URL of the backup to read, or empty to read the cluster's own history.
-	from   string
-	backup backupcmd.ReadFlags
+	// from is the URL of the backup or standby to read, or empty to read the cluster's own history.
+	from    string
+	backup  backupcmd.ReadFlags
+	standby migratecmd.FromFlags
+	// reverses is the value of --reverses.
+	reverses int64
+	// etcd is set if kvctl itself plans and writes the undo. It is then also the client.
+	etcd *etcdUndo
+	// settleTime is the constant settleTime, except in tests.
+	settleTime time.Duration
 	// untilStored is the revision that --until resolved to, if that revision has to be read from
 	// the backup. Otherwise it is 0.
 	untilStored int64
@@ -79,6 +124,7 @@ func (u *undoRun) run(ctx context.Context) error {
 	if err := u.findPointsInTime(ctx); err != nil {
 		return err
 	}
+	openEnded := u.req.Until == 0
 	plan, err := u.plan(ctx)
 	if err != nil {
 		return err
@@ -103,9 +149,11 @@ func (u *undoRun) run(ctx context.Context) error {
 		// The auth token may have expired while the user was reading the plan. The client logs in
 		// again and retries only for unary calls, but the write is a stream. So make a unary call
 		// first to refresh the token. If the login fails, the write reports the error.
-		_, _ = u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
+		if u.etcd == nil {
+			_, _ = u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
+		}
 	}
-	return u.write(ctx)
+	return u.write(ctx, plan, openEnded && plan.Terminating > 0 && u.req.Namespace != "")
 }
 
 // plan requests the undo's plan, and checks that the member has understood the request.
@@ -187,25 +235,35 @@ func commonPrefix(req *kvdpb.UndoRequest) []byte {
 	return slices.Clone(start[:n])
 }
 
-// findPointsInTime resolves the times in --to and --until to revisions.
+// findPointsInTime resolves the times in --to and --until to revisions, except those that were
+// resolved in a backup. Without a time, it searches for the deletion.
 func (u *undoRun) findPointsInTime(ctx context.Context) error {
+	if u.searches() {
+		if err := u.findDeletion(clusterVersions(ctx, u.history)); err != nil {
+			return u.explain(err)
+		}
+	}
 	for _, one := range []struct {
 		time, flag string
 		revision   *int64
 	}{{u.to, "--to-rev", &u.req.To}, {u.until, "--until-rev", &u.req.Until}} {
-		if one.time == "" || one.revision == &u.req.To && u.from != "" {
+		if one.time == "" || *one.revision != 0 {
 			continue
 		}
 		found, err := findPointInTime(ctx, u.history, one.time, one.flag, u.now())
 		if err != nil {
 			return u.explain(err)
 		}
+		if u.etcd != nil && u.etcd.behind > 0 && found.Revision >= u.etcd.store.Copy.Newest {
+			return fmt.Errorf("cannot tell which revision was current at %s: the standby ends at revision %d, and is %s behind. "+
+				"Wait until it has caught up, or use %s", one.time, u.etcd.store.Copy.Newest, output.FormatCount(u.etcd.behind, "revision"), one.flag)
+		}
 		*one.revision = found.Revision
 		if one.revision == &u.req.To {
 			u.understood = u.show(found)
 		}
 	}
-	if u.from == "" && u.req.Until != 0 && u.req.Until < u.req.To {
+	if (u.from == "" || u.etcd != nil) && u.req.Until != 0 && u.req.Until < u.req.To {
 		return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("--until is before --to"))
 	}
 	return nil
@@ -217,7 +275,7 @@ func (u *undoRun) show(m *kvdpb.HistoryMoment) string {
 
 // when formats the time of the target revision, if it is known. It is only informational.
 func (u *undoRun) when(ctx context.Context, revision int64) string {
-	if u.understood != "" || u.from != "" {
+	if u.understood != "" || u.backup.Timeline != "" {
 		return u.understood
 	}
 	resp, err := u.history.Resolve(ctx, &kvdpb.HistoryResolveRequest{Moment: &kvdpb.HistoryResolveRequest_Revision{Revision: revision}})
@@ -262,12 +320,7 @@ func (u *undoRun) writeAll(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	lines := bufio.NewWriter(f)
-	stream, err := u.client.Differences(ctx, u.sent())
-	for err == nil {
-		var some *kvdpb.UndoDifferences
-		if some, err = stream.Recv(); err != nil {
-			break
-		}
+	err = u.client.Differences(ctx, u.sent(), func(some *kvdpb.UndoDifferences) error {
 		for _, d := range some.Keys {
 			line := changeNames[d.Change] + "\t" + output.FormatKey(d.Key)
 			if d.Left != "" {
@@ -277,64 +330,20 @@ func (u *undoRun) writeAll(ctx context.Context) (err error) {
 				return err
 			}
 		}
-	}
-	if !errors.Is(err, io.EOF) {
+		return nil
+	})
+	if err != nil {
 		return u.explain(err)
 	}
 	return lines.Flush()
-}
-
-// write executes the undo and prints how to revert it, even if it is interrupted.
-func (u *undoRun) write(ctx context.Context) error {
-	last, left := &kvdpb.UndoProgress{}, 0
-	again := proto.CloneOf(u.req)
-	again.Until = cmp.Or(u.untilStored, again.Until)
-	finish := undoLine(u.cluster, again, u.fromFlags())
-	tracker := activity.From(ctx)
-	tracker.Phase("Writing keys")
-	tracker.SetOutcome("The undo has stopped. Keys that it has already written keep their restored state. To finish the undo:\n  " + finish)
-	stream, err := u.client.Write(ctx, u.sent())
-	for err == nil {
-		var m *kvdpb.UndoProgress
-		if m, err = stream.Recv(); err != nil {
-			break
-		}
-		if last.First == 0 && m.First != 0 && m.Written < m.Total {
-			fmt.Fprintf(u.messages, "Writing, starting at revision %d.\n", m.First)
-		}
-		last = m
-		tracker.Count("Writing keys", m.Written, m.Total)
-		if u.asJSON {
-			err = output.WriteJSON(u.out, m)
-		} else {
-			err = showSkipped(u.out, m.Left, left)
-		}
-		left += len(m.Left)
-	}
-	if !errors.Is(err, io.EOF) {
-		err = u.explain(err)
-		if last.First != 0 {
-			tracker.SetOutcome("") // the error is more precise
-			err = fmt.Errorf("%w\n%d of %s were written. To finish the undo:\n  %s\nTo reverse what was written:\n  %s",
-				err, last.Written, output.FormatCount(last.Total, "key"), finish, revertCommand(u.cluster, u.req, last))
-		}
-		return err
-	}
-	if last.First == 0 && left == 0 {
-		return errors.New("nothing was written: another client has restored the keys, or the request reached an older release. " +
-			"Repeat the command to check")
-	}
-	if u.asJSON {
-		return nil
-	}
-	return showWritten(u.out, u.cluster, u.req, last, left)
 }
 
 // explain converts a gRPC status to a readable error.
 func (u *undoRun) explain(err error) error {
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return cli.WithExitCode(cobrautl.ExitBadFeature, errors.New("the endpoint does not support undo: it is not kvd, or runs an older release"))
+		return cli.WithExitCode(cobrautl.ExitBadFeature, errors.New("the endpoint does not support undo: it is not kvd, or runs an older release. "+
+			"For etcd, add --from with a standby or its backup"))
 	case errors.Is(err, rpctypes.ErrGRPCCompacted):
 		return fmt.Errorf("history does not reach back that far: %s shows where it begins; use --from for older states (docs/past.md)",
 			u.cluster.Command("status"))

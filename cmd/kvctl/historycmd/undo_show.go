@@ -56,11 +56,19 @@ func showPlan(w io.Writer, req *kvdpb.UndoRequest, plan *kvdpb.UndoPlan, when st
 	for _, n := range plan.Left {
 		fmt.Fprintf(&out, "\nLeft as it is: %s", showNote(n))
 	}
-	for _, n := range plan.Warnings {
-		fmt.Fprintf(&out, "\nWarning: %s", showNote(n))
+	if _, err := io.WriteString(w, out.String()); err != nil {
+		return err
 	}
-	_, err := io.WriteString(w, out.String())
-	return err
+	return showWarnings(w, plan.Warnings)
+}
+
+func showWarnings(w io.Writer, warnings []*kvdpb.UndoNote) error {
+	for _, n := range warnings {
+		if _, err := fmt.Fprintf(w, "\nWarning: %s", showNote(n)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func whichKeys(req *kvdpb.UndoRequest) string {
@@ -230,7 +238,7 @@ func showSkipped(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 
 // showWritten prints the result of an undo and how to revert it. The parameter left is the number
 // of keys that the undo skipped.
-func showWritten(w io.Writer, cluster textutil.CommandTarget, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress, left int) error {
+func showWritten(w io.Writer, p *kvdpb.UndoProgress, left int, reversal string) error {
 	var out strings.Builder
 	if left > maxSkippedShown {
 		fmt.Fprintf(&out, "  and %d more\n", left-maxSkippedShown)
@@ -244,25 +252,20 @@ func showWritten(w io.Writer, cluster textutil.CommandTarget, req *kvdpb.UndoReq
 		fmt.Fprintf(&out, "\nDone: revisions %d to %d have put %s back.\n", p.First, p.Last, output.FormatCount(p.Written, "key"))
 	}
 	if p.First != 0 {
-		fmt.Fprintf(&out, "This takes it back:\n  %s\n", revertCommand(cluster, req, p))
+		fmt.Fprintf(&out, "This takes it back:\n  %s\n", reversal)
 	}
 	_, err := io.WriteString(w, out.String())
 	return err
 }
 
-// revertCommand returns the command that reverts exactly the writes of this undo.
-func revertCommand(cluster textutil.CommandTarget, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
-	return undoLine(cluster, &kvdpb.UndoRequest{
-		Prefix: req.Prefix, Key: req.Key, RangeStart: req.RangeStart, RangeEnd: req.RangeEnd,
-		To: p.First - 1, Until: p.Last, Namespace: req.Namespace, WithLeased: req.WithLeased,
-		WrittenByUndo: p.First != p.Last, // other clients may have written between the undo's revisions
-	}, "")
-}
-
 // undoLine returns the `kvctl undo` command line that performs req. The parameter further holds
 // additional flags for that command line.
 func undoLine(cluster textutil.CommandTarget, req *kvdpb.UndoRequest, further string) string {
-	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
+	flags := fmt.Sprintf("--to-rev %d", req.To)
+	if req.Until != 0 {
+		flags += fmt.Sprintf(" --until-rev %d", req.Until)
+	}
+	flags += further
 	word := func(key []byte) string { return output.ShellWord(output.FormatKey(key)) }
 	keys := []string{"''"}
 	switch {

@@ -1,7 +1,6 @@
 package historycmd
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,8 +14,9 @@ func TestUndoIncludesTenantFlagInSuggestedRevertCommand(t *testing.T) {
 	undo, _, err := clitest.NewRoot(NewUndoCommand).Find([]string{"undo"})
 	require.NoError(t, err)
 	require.NoError(t, undo.ParseFlags([]string{"--tenant=a"}))
-	var out strings.Builder
-	written := &kvdpb.UndoProgress{First: 5, Last: 5, Written: 1}
-	require.NoError(t, showWritten(&out, cli.SelectedCluster(undo), &kvdpb.UndoRequest{Prefix: []byte("/app/")}, written, 0))
-	require.Contains(t, out.String(), "kvctl --tenant a undo /app/ --prefix --to-rev 4 --until-rev 5")
+	w := &undoWriter{
+		undoRun:   &undoRun{cluster: cli.SelectedCluster(undo)},
+		confirmed: &kvdpb.UndoRequest{Prefix: []byte("/app/")}, total: &kvdpb.UndoProgress{First: 5, Last: 5, Written: 1},
+	}
+	require.Equal(t, "kvctl --tenant a undo /app/ --prefix --to-rev 4 --until-rev 5", w.reversal(true))
 }

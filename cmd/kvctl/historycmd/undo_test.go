@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,6 +16,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -63,6 +64,16 @@ var firstMinute = time.Date(2026, 12, 23, 14, 0, 0, 0, time.UTC)
 // minutes is a fake History service with one revision per minute.
 type minutes struct {
 	kvdpb.UnimplementedHistoryServer
+	store *undotest.Store
+}
+
+// Versions returns one version per page.
+func (m minutes) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
+	v, err := m.store.LastVersion(ctx, req.Key, max(req.Before-1, 0))
+	if v == nil {
+		return &kvdpb.HistoryVersionsResponse{}, err
+	}
+	return &kvdpb.HistoryVersionsResponse{Versions: []*kvdpb.HistoryVersion{v}, Next: v.Moment.Revision}, nil
 }
 
 func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error) {
@@ -83,7 +94,7 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 //	put [lease=N]     a line "key value" each, in one revision each
 //	delete            a key on each line, in one revision
 //	end lease=N       the lease ends
-//	meanwhile         a line "key value" each, written when an undo is about to write
+//	meanwhile         a line "key value" or "key" each, written or deleted when an undo is about to write
 //	full keys=N       the store runs out of space after N more keys
 //	older             a method that an older release serves from now on
 //	kvctl [response=A]  a command line; without an answer it runs non-interactively
@@ -95,7 +106,7 @@ func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
 		server := grpc.NewServer()
 		undo := &undoServer{store: store}
 		kvdpb.RegisterUndoServer(server, undo)
-		kvdpb.RegisterHistoryServer(server, minutes{})
+		kvdpb.RegisterHistoryServer(server, minutes{store: store})
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(server.Stop)
 		conn, err := grpc.NewClient("passthrough:undo", grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -154,7 +165,11 @@ func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
 }
 
 func putLine(t *testing.T, store *undotest.Store, line string, lease int64) {
-	key, value, _ := strings.Cut(line, " ")
+	key, value, hasValue := strings.Cut(line, " ")
+	if !hasValue {
+		store.Delete(key)
+		return
+	}
 	if strings.HasPrefix(value, `"`) {
 		var err error
 		value, err = strconv.Unquote(value)
@@ -165,9 +180,10 @@ func putLine(t *testing.T, store *undotest.Store, line string, lease int64) {
 
 func runUndo(line, answer string, conn *grpc.ClientConn) string {
 	var out bytes.Buffer
-	u, cmd := undoCommand(func(*cobra.Command) (grpc.ClientConnInterface, io.Closer, error) {
-		return conn, io.NopCloser(nil), nil
-	}, func() string { return "simple" })
+	u, cmd := undoCommand(&command.GlobalFlags{OutputFormat: "simple"}, func(cmd *cobra.Command) (grpc.ClientConnInterface, *clientv3.Client, error) {
+		return conn, clientv3.NewCtxClient(cmd.Context()), nil
+	})
+	u.settleTime = 0
 	u.person, u.now = answer != "", func() time.Time { return firstMinute.Add(time.Hour) }
 	cmd.SilenceUsage = true
 	args := strings.Fields(line)
@@ -185,7 +201,7 @@ func runUndo(line, answer string, conn *grpc.ClientConn) string {
 // rejectingUndo responds as an older release does to a backup's key without the request's prefix.
 type rejectingUndo struct{ undoCalls }
 
-func (rejectingUndo) Plan(context.Context, *kvdpb.UndoRequest, ...grpc.CallOption) (*kvdpb.UndoPlan, error) {
+func (rejectingUndo) Plan(context.Context, *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error) {
 	return nil, status.Error(codes.InvalidArgument, `kvd: the key "/a" of the backup comes after "", or has another prefix`)
 }
 

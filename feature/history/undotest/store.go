@@ -136,7 +136,7 @@ func (m *Store) LastVersion(_ context.Context, key []byte, revision int64) (*kvd
 	defer m.mu.Unlock()
 	for at := cmp.Or(revision, int64(len(m.States)-1)); at > 0; at-- {
 		if kv := m.States[at][string(key)]; kv != m.States[at-1][string(key)] {
-			v := &kvdpb.HistoryVersion{Moment: &kvdpb.HistoryMoment{Revision: at}, Deleted: kv == nil, Writer: &kvdpb.HistoryWriter{}}
+			v := &kvdpb.HistoryVersion{Moment: &kvdpb.HistoryMoment{Revision: at}, Deleted: kv == nil, Value: kv.GetValue(), Writer: &kvdpb.HistoryWriter{}}
 			if m.undone[at] {
 				v.Writer.Cause = kvdpb.HistoryWriter_UNDO
 			}
@@ -165,7 +165,8 @@ func (m *Store) txn(req *pb.TxnRequest) (*pb.TxnResponse, error) {
 			if _, lives := m.Lives[put.Lease]; put.Lease != 0 && !lives {
 				return nil, rpctypes.ErrGRPCLeaseNotFound
 			}
-			next[string(put.Key)] = &mvccpb.KeyValue{Key: put.Key, Value: bytes.Clone(put.Value), Lease: put.Lease, ModRevision: revision}
+			created := cmp.Or(now[string(put.Key)].GetCreateRevision(), revision)
+			next[string(put.Key)] = &mvccpb.KeyValue{Key: put.Key, Value: bytes.Clone(put.Value), Lease: put.Lease, CreateRevision: created, ModRevision: revision}
 			written++
 		case *pb.RequestOp_RequestDeleteRange:
 			if key := string(o.RequestDeleteRange.Key); next[key] != nil {
