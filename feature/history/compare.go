@@ -122,8 +122,8 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 	return nil, nil
 }
 
-// restoredByUndo reports whether the undo that Request.Reverses describes had a key in its plan, and
-// whether the key has the state that this undo wrote.
+// restoredByUndo reports whether the undo that Request.Reverses describes covered a key, and
+// whether the key has the state that this undo restored.
 func (c *comparison) restoredByUndo(ctx context.Context, found row) (bool, error) {
 	earlier := &comparison{store: c.store, req: c.req, leases: c.leases}
 	earlier.req.To, earlier.req.Until, earlier.req.Reverses = c.req.Reverses, c.req.To, 0

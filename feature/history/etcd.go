@@ -39,7 +39,7 @@ type Etcd struct {
 	Copy   Copy
 }
 
-// Read implements Store. If a compaction overtakes the read, it continues in the other history.
+// Read implements Store.
 func (e *Etcd) Read(ctx context.Context, key, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	readers := []KeyReader{e.Copy.Read, ReaderOf(e.Client)}
 	switch {
@@ -48,6 +48,12 @@ func (e *Etcd) Read(ctx context.Context, key, end []byte, revision int64) iter.S
 	case revision > e.Copy.Newest || e.Copy.Backup: // a standby may have received the revision by now
 		readers[0], readers[1] = readers[1], readers[0]
 	}
+	return readFirst(ctx, readers, key, end, revision)
+}
+
+// readFirst uses the first reader that has the revision. If a compaction overtakes that reader, it
+// continues with the next one.
+func readFirst(ctx context.Context, readers []KeyReader, key, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		var last []byte
 		for _, read := range readers {
@@ -64,8 +70,7 @@ func (e *Etcd) Read(ctx context.Context, key, end []byte, revision int64) iter.S
 				return
 			}
 		}
-		yield(nil, fmt.Errorf("cannot read revision %d: the cluster has compacted it, and the history in --from, which ends at revision %d, does not have it",
-			revision, e.Copy.Newest))
+		yield(nil, fmt.Errorf("cannot read revision %d: the cluster has compacted it, and the history in --from does not have it", revision))
 	}
 }
 

@@ -302,3 +302,44 @@ func TestInterruptedUndoCanBeCompleted(t *testing.T) {
 	require.Equal(t, plan.Total.Back, done.Written)
 	require.Equal(t, m.At(to, ""), m.At(m.Newest(), ""))
 }
+
+func TestFailedUndoReportsAllThatItHasWritten(t *testing.T) {
+	m := undotest.New()
+	var keys []string
+	for i := range 3 * etcdKeys {
+		keys = append(keys, fmt.Sprint(i))
+		m.Put(keys[i], "v", 0)
+	}
+	until := m.Delete(keys...)
+	m.Before = func() error {
+		if m.Newest() == until+2 {
+			return rpctypes.ErrGRPCNoSpace
+		}
+		return nil
+	}
+	var last *kvdpb.UndoProgress
+	require.ErrorIs(t, Write(t.Context(), m, Request{To: until - 1, Until: until, EtcdLimits: true}, func(p *kvdpb.UndoProgress) error {
+		last = p
+		return nil
+	}), rpctypes.ErrGRPCNoSpace)
+	require.Equal(t, []int64{2 * etcdKeys, until + 1, until + 2}, []int64{last.Written, last.First, last.Last})
+}
+
+// Without a record of writers, a reversal must still keep what other clients wrote during the undo.
+func TestReversalWithoutWritersKeepsOtherWrites(t *testing.T) {
+	m := undotest.New()
+	m.Put("deleted", "1", 0)
+	m.Put("taken", "1", 0)
+	to := m.Put("toggled", "1", 0)
+	m.Delete("deleted", "taken")
+	m.Put("toggled", "2", 0)
+	begun := m.Put("temporary", "1", 0)
+	planAndWrite(t, m, Request{To: to, DeletedOnly: true})
+	m.Put("toggled", "1", 0)
+	m.Put("taken", "2", 0)
+	m.Put("new", "1", 0)
+	m.Delete("temporary")
+
+	planAndWrite(t, m, Request{To: begun, Reverses: to, DeletedOnly: true})
+	require.Equal(t, map[string]string{"toggled": "1", "taken": "2", "new": "1"}, m.At(m.Newest(), ""))
+}

@@ -44,6 +44,7 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	s.existing, s.changed = nil, nil
 	for level := s.ownerGraph.first; level <= s.ownerGraph.last; level++ {
 		if err := w.level(ctx, level); err != nil {
+			_ = w.report(false) // the caller needs the last revision to reverse the undo, but may be gone
 			return err
 		}
 	}

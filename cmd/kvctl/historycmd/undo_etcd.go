@@ -182,6 +182,8 @@ type etcdUndo struct {
 	reverses int64
 	// behind is the number of revisions that a standby lacked when the command began.
 	behind int64
+	// begun is etcd's revision before the first write, or 0 until that write.
+	begun int64
 }
 
 func (e *etcdUndo) request(req *kvdpb.UndoRequest) history.Request {
@@ -213,5 +215,12 @@ func (e *etcdUndo) Differences(ctx context.Context, req *kvdpb.UndoRequest, tell
 }
 
 func (e *etcdUndo) Write(ctx context.Context, req *kvdpb.UndoRequest, tell func(*kvdpb.UndoProgress) error) error {
+	if e.begun == 0 {
+		now, err := e.store.Txn(ctx, &pb.TxnRequest{})
+		if err != nil {
+			return err
+		}
+		e.begun = now.Header.Revision
+	}
 	return history.Write(ctx, e.store, e.request(req), tell)
 }

@@ -53,7 +53,7 @@ func (u *undoRun) write(ctx context.Context, plan *kvdpb.UndoPlan, racing bool) 
 		err = w.outlastDeletion(ctx)
 	}
 	switch {
-	case err != nil && (w.total.First != 0 || u.etcd != nil):
+	case err != nil && (w.total.First != 0 || u.etcd != nil && u.etcd.begun != 0):
 		tracker.SetOutcome("") // the error is more precise
 		return fmt.Errorf("%w\n%d of %s were written. To finish the undo:\n  %s\nTo reverse what was written:\n  %s",
 			u.explain(err), w.total.Written, output.FormatCount(w.total.Total, "key"), finish, w.reversal(false))
@@ -133,7 +133,7 @@ func (w *undoWriter) reversal(complete bool) string {
 		req.WrittenByUndo = w.total.First != w.total.Last // other clients may have written between the undo's revisions
 		return undoLine(w.cluster, req, "")
 	}
-	req.To, req.Until, req.DeletedOnly = req.Until, 0, req.DeletedOnly && w.reverses == 0
+	req.To, req.Until, req.DeletedOnly = w.etcd.begun, 0, req.DeletedOnly && w.reverses == 0
 	if complete { // otherwise a write may have been applied without a response
 		req.Until = w.total.Last
 	}
