@@ -30,6 +30,7 @@ test-etcds: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
 test-etcds: build etcds $(HELM) ## Test kvd's snapshots, flags and data directory with etcd 3.4 to 3.7, and the guide to replacing etcd.
 	PATH=$(CURDIR)/$(dir $(HELM)):$$PATH $(CLUSTER_ENV) go test -count=1 -timeout 5m -run ReplaceEtcd ./tests/firstday
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 -timeout 5m -run EtcdReleases .
+	KVD_TEST_ETCD=$$KVD_TEST_ETCDS/3.7/etcd $(CLUSTER_ENV) go test -count=1 -timeout 5m -run EtcdReleases ./tests/migrate
 
 .PHONY: test-adopt
 test-adopt: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)

@@ -24,7 +24,8 @@ type comparison struct {
 	leases map[int64]struct{}
 	// existing, if not nil, is called for every Kubernetes object that will exist after the undo.
 	existing func(*object)
-	// changed, if not nil, is called for every key that differs, even if the undo does not cover it.
+	// changed, if not nil, is called for every key that differs, even if the undo does not cover
+	// it.
 	changed func(*Difference)
 	// anyKey is set once the comparison has seen any of the selected keys.
 	anyKey bool

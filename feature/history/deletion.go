@@ -30,8 +30,8 @@ type Deletion struct {
 	Began int64
 	// Over is set if the key has since been created again, or its deletion was canceled.
 	Over bool
-	// encrypted is set if the key held an encrypted Kubernetes object, so that the deletion may have
-	// begun earlier.
+	// encrypted is set if the key held an encrypted Kubernetes object, so that the deletion may
+	// have begun earlier.
 	encrypted bool
 }
 

@@ -122,8 +122,8 @@ func TestUndoPlanNamesLostVolumes(t *testing.T) {
 }
 
 func TestFindNamespaceDeletion(t *testing.T) {
-	// Each letter is one revision, starting at 2. N writes the namespace, T writes it as terminating,
-	// and n deletes it. A writes its service account, and a deletes that.
+	// Each letter is one revision, starting at 2. N writes the namespace, T writes it as
+	// terminating, and n deletes it. A writes its service account, and a deletes that.
 	for _, test := range []struct {
 		steps      string
 		began      int64
@@ -169,7 +169,8 @@ func TestFindNamespaceDeletion(t *testing.T) {
 				if encrypt && test.encryptErr != nil {
 					want = test.encryptErr
 				}
-				if require.ErrorIs(t, err, want, name); want == nil {
+				require.ErrorIs(t, err, want, name)
+				if want == nil {
 					require.Equal(t, []any{test.began, test.over}, []any{found.Began, found.Over}, name)
 				}
 			}

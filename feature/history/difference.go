@@ -60,8 +60,8 @@ func (d *Difference) object() *object {
 }
 
 // replaced reports whether the current object must be deleted before the earlier one is restored.
-// That is so if it was recreated with a new UID, so that Kubernetes treats it as a different object.
-// It is also so for a terminating pod, which a kubelet would never start again.
+// That is so if it was recreated with a new UID, so that Kubernetes treats it as a different
+// object. It is also so for a terminating pod, which a kubelet would never start again.
 func (d *Difference) replaced() bool {
 	if d.then == nil || d.now == nil || d.then.encrypted != d.now.encrypted {
 		return false

@@ -40,9 +40,10 @@
 // # Undo into etcd
 //
 // With an [Etcd] as the store, kvctl runs the same planner and writer in its own process. The
-// revisions that etcd has compacted come from a [Copy], which is a standby or its backup. A copy has
-// etcd's revision numbers, which [Etcd.Verify] checks first. It may lag, because the revisions that
-// it lacks are read from etcd. Parts have up to 128 keys, and [Request.Reverses] reverses an undo.
+// revisions that etcd has compacted come from a [Copy], which is a standby or its backup. A copy
+// has etcd's revision numbers, which [Etcd.Verify] checks first. It may lag, because the revisions
+// that it lacks are read from etcd. Parts have up to 128 keys, and [Request.Reverses] reverses an
+// undo.
 //
 // # Invariants
 //

@@ -62,7 +62,8 @@ func readFirst(ctx context.Context, readers []KeyReader, key, end []byte, revisi
 				if compacted = errors.Is(err, rpctypes.ErrGRPCCompacted); compacted || err == nil && string(kv.Key) <= string(last) {
 					continue
 				}
-				if last = kv.GetKey(); !yield(kv, err) {
+				last = kv.GetKey()
+				if !yield(kv, err) {
 					return
 				}
 			}

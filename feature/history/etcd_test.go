@@ -28,7 +28,8 @@ func TestReadContinuesInAnotherHistoryAfterCompaction(t *testing.T) {
 	for _, test := range []struct{ first, second, want string }{{"ab", "xy", "ab"}, {"ab.", "abcd", "abcd"}, {".", "a", "a"}, {"ab.", "a.", "ab."}} {
 		got := ""
 		for kv, err := range readFirst(t.Context(), []KeyReader{reader(test.first), reader(test.second)}, nil, nil, 1) {
-			if got += string(kv.GetKey()); err != nil {
+			got += string(kv.GetKey())
+			if err != nil {
 				got += "."
 			}
 		}

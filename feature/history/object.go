@@ -130,7 +130,8 @@ func parseJSON(value []byte) *object {
 			Status struct{ Phase string }
 		}
 		_ = json.Unmarshal(value, &rest) // a field of another type stays empty
-		if o.finalized = o.is(kindNamespace) && len(rest.Spec.Finalizers) == 0; o.is(kindVolume) {
+		o.finalized = o.is(kindNamespace) && len(rest.Spec.Finalizers) == 0
+		if o.is(kindVolume) {
 			o.volume = volume{rest.Spec.ClaimRef.Namespace, rest.Spec.ClaimRef.Name, rest.Spec.PersistentVolumeReclaimPolicy, rest.Status.Phase}
 		}
 	}

@@ -36,9 +36,9 @@ type Request struct {
 	// WrittenByUndo limits the undo to the keys whose last change up to Until was made by an
 	// earlier undo.
 	WrittenByUndo bool
-	// Reverses replaces WrittenByUndo in a cluster that does not record writers. If it is not 0, the
-	// undo is limited to the keys that an earlier undo to revision Reverses has restored. To is then
-	// the revision before that undo's first write, and DeletedOnly describes that undo.
+	// Reverses replaces WrittenByUndo in a cluster that does not record writers. If it is not 0,
+	// the undo is limited to the keys that an earlier undo to revision Reverses has restored. To is
+	// then the revision before that undo's first write, and DeletedOnly describes that undo.
 	Reverses int64
 	// EtcdLimits keeps each transaction within etcd's default limits.
 	EtcdLimits bool

@@ -40,7 +40,8 @@ func TestGuideConvertsBacksUpUpgradesRestoresAndGoesBack(t *testing.T) {
 		name string
 		do   func()
 	}{
-		{"create", o.create}, {"convert", o.convert}, {"back-up", o.backUp}, {"upgrade", o.upgrade}, {"restore", o.restore}, {"go-back", o.goBack},
+		{"create", o.create}, {"undo", o.undo},
+		{"convert", o.convert}, {"back-up", o.backUp}, {"upgrade", o.upgrade}, {"restore", o.restore}, {"go-back", o.goBack},
 	} {
 		started := time.Now()
 		step.do()

@@ -28,14 +28,14 @@ import (
 )
 
 const (
-	// catchUpTimeout is how long an undo waits for a standby that lags, and catchUpPoll is how often
-	// it asks the standby meanwhile.
+	// catchUpTimeout is how long an undo waits for a standby that lags, and catchUpPoll is how
+	// often it asks the standby meanwhile.
 	catchUpTimeout = 3 * time.Second
 	catchUpPoll    = 50 * time.Millisecond
 	// statusTimeout limits a request for the status of etcd or the standby.
 	statusTimeout = 10 * time.Second
-	// defaultQuota is the default of etcd's --quota-backend-bytes. Releases before 3.6 do not report
-	// their quota.
+	// defaultQuota is the default of etcd's --quota-backend-bytes. Releases before 3.6 do not
+	// report their quota.
 	defaultQuota = 2 << 30
 )
 
@@ -71,8 +71,8 @@ func (u *undoRun) runFromStandby(ctx context.Context, client, standby *clientv3.
 	return u.runIntoEtcd(ctx)
 }
 
-// awaitStandby gives a standby a moment to reach a revision. It returns the cluster ID of its source,
-// or 0 if the user may not read that, and the revision that it has reached.
+// awaitStandby gives a standby a moment to reach a revision. It returns the cluster ID of its
+// source, or 0 if the user may not read that, and the revision that it has reached.
 func awaitStandby(ctx context.Context, standby *clientv3.Client, revision int64) (source uint64, reached int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -107,7 +107,7 @@ func (u *undoRun) runFromBackupIntoEtcd(ctx context.Context, client *clientv3.Cl
 	}
 	states := &backupStates{backup: to, idle: map[backupState][]*archive.Past{}}
 	defer func() { err = errors.Join(err, states.close()) }()
-	copied := history.Copy{Read: states.keys, Newest: to.Catalog.Newest(), Backup: true}
+	copied := history.Copy{Read: states.keys, Newest: to.Catalog.Newest(), Source: to.Catalog.Source(), Backup: true}
 	u.etcd = &etcdUndo{store: &history.Etcd{Client: client, Copy: copied}}
 	return u.runIntoEtcd(ctx)
 }
@@ -125,8 +125,8 @@ func (u *undoRun) runIntoEtcd(ctx context.Context) error {
 	return u.run(ctx)
 }
 
-// backupStates reads the states of a backup. It keeps them in temporary files, because an undo reads
-// each several times. It is not safe for concurrent use.
+// backupStates reads the states of a backup. It keeps them in temporary files, because an undo
+// reads each several times. It is not safe for concurrent use.
 type backupStates struct {
 	backup archive.Wanted
 	// idle holds the states that no reader is using.
@@ -199,7 +199,8 @@ func (e *etcdUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest) (*kvdpb.Und
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	// The user may lack the permission for the status, and a write fails safely without the warning.
+	// The user may lack the permission for the status, and a write fails safely without the
+	// warning.
 	state, _ := pb.NewMaintenanceClient(e.store.Client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	quota := cmp.Or(state.GetDbSizeQuota(), defaultQuota)
 	if full := strings.Contains(strings.Join(state.GetErrors(), " "), pb.AlarmType_NOSPACE.String()); full || state.GetDbSize()+plan.Bytes > quota/10*9 {

@@ -41,7 +41,8 @@ type undoWriter struct {
 func (u *undoRun) write(ctx context.Context, plan *kvdpb.UndoPlan, racing bool) error {
 	w := &undoWriter{undoRun: u, confirmed: proto.CloneOf(u.req), plan: plan, racing: racing, total: &kvdpb.UndoProgress{}}
 	again := proto.CloneOf(u.req)
-	if again.Until = cmp.Or(u.untilStored, again.Until); racing {
+	again.Until = cmp.Or(u.untilStored, again.Until)
+	if racing {
 		again.Until = 0
 	}
 	finish := undoLine(u.cluster, again, u.fromFlags(u.reverses))
@@ -77,7 +78,8 @@ func (w *undoWriter) round(ctx context.Context) error {
 		}
 		m.Written, m.Total = before.Written+m.Written, before.Total+m.Total
 		m.First, m.Last = cmp.Or(before.First, m.First), max(before.Last, m.Last)
-		if w.total = m; w.racing && w.req.DeletedOnly {
+		w.total = m
+		if w.racing && w.req.DeletedOnly {
 			m.Left = nil // the next round plans these keys again
 		}
 		activity.From(ctx).Count("Writing keys", m.Written, m.Total)

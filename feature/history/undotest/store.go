@@ -166,7 +166,9 @@ func (m *Store) txn(req *pb.TxnRequest) (*pb.TxnResponse, error) {
 				return nil, rpctypes.ErrGRPCLeaseNotFound
 			}
 			created := cmp.Or(now[string(put.Key)].GetCreateRevision(), revision)
-			next[string(put.Key)] = &mvccpb.KeyValue{Key: put.Key, Value: bytes.Clone(put.Value), Lease: put.Lease, CreateRevision: created, ModRevision: revision}
+			next[string(put.Key)] = &mvccpb.KeyValue{
+				Key: put.Key, Value: bytes.Clone(put.Value), Lease: put.Lease, CreateRevision: created, ModRevision: revision,
+			}
 			written++
 		case *pb.RequestOp_RequestDeleteRange:
 			if key := string(o.RequestDeleteRange.Key); next[key] != nil {

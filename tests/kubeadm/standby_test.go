@@ -1,0 +1,80 @@
+package kubeadm
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// undo follows docs/standby.md while stock etcd serves the API server. It undoes a finished and an
+// unfinished deletion of a namespace, and restores the state before the first.
+func (o *operator) undo() {
+	guide := readPage(o.t, "standby.md")
+	start := o.block(guide, "--standby-cert $pki/healthcheck-client.crt")
+	defer o.background("standby", strings.Replace(start, "kvd --standby-of", "exec kvd --standby-of", 1))()
+	standby := &machine{t: o.t, exports: o.exports + "export ETCDCTL_ENDPOINTS=https://127.0.0.1:12379\n"}
+	standby.await("kvctl standby status")
+	standby.run("mkdir /mnt/standby; kvctl backup start file:///mnt/standby")
+
+	manifest, err := filepath.Abs("tests/kubeadm/shop.yaml")
+	require.NoError(o.t, err)
+	o.run("kubectl apply -f " + manifest)
+	o.awaitShop()
+	o.await("kubectl -n shop get persistentvolumeclaim data | grep Bound")
+	const objects = `kubectl -n shop get namespace/shop configmap/settings deployment/web -o jsonpath='{.items[*].metadata.uid} {..deletionTimestamp}'`
+	before, at := o.run(objects), time.Now().Add(time.Second).Truncate(time.Second)
+	o.await(fmt.Sprintf("test $(date +%%s) -gt %d", at.Unix()))
+	o.run("kubectl delete namespace shop --timeout 2m")
+	undo := strings.TrimSpace(o.block(guide, "--from-cert $pki/")) + " --yes"
+	out := o.run(undo)
+	o.t.Log(out)
+	require.Contains(o.t, out, "the volume of claim shop/data is gone for good")
+	o.awaitShop()
+	require.Equal(o.t, before, o.run(objects))
+
+	// A finalizer keeps the namespace terminating.
+	o.run(`kubectl -n shop patch configmap settings -p '{"metadata": {"finalizers": ["example.com/wait"]}}'
+		kubectl delete namespace shop --wait=false
+		kubectl -n shop wait --for delete deployment/web --timeout 2m`)
+	out = o.run(undo)
+	o.t.Log(out)
+	require.Contains(o.t, out, "the undo cancels the deletion")
+	o.awaitShop()
+
+	standby.await("kvctl backup restore file:///mnt/standby -o before.db --at " + at.Format(time.RFC3339))
+	o.run("etcdutl snapshot restore before.db --data-dir restored")
+	defer o.background("restored", "exec etcd --data-dir /run/node/restored --listen-peer-urls http://127.0.0.1:42380 "+
+		"--listen-client-urls http://127.0.0.1:42379 --advertise-client-urls http://127.0.0.1:42379")()
+	(&machine{t: o.t}).await(`get() { kvctl --endpoints 127.0.0.1:42379 get "$@" >value; }
+		get /registry/namespaces/shop; grep -a Active value
+		get /registry/pods/shop/ --prefix --keys-only; test $(grep -c web value) = 2`)
+
+	require.Equal(o.t, before, o.run(objects), "Kubernetes must not continue the canceled deletion")
+	o.run("kubectl -n shop delete deployment web") // the later steps need the CPU time
+}
+
+// awaitShop waits until the Deployment's pods run.
+func (o *operator) awaitShop() {
+	o.await(`test "$(kubectl -n shop get pods -o jsonpath='{..deletionTimestamp}{.items[*].status.phase}')" = "Running Running"`)
+}
+
+// background starts a server, whose commands must end with exec, and returns a function that kills
+// it.
+func (o *operator) background(name, commands string) (kill func()) {
+	log, err := os.Create(filepath.Join(logDir, name+".log"))
+	require.NoError(o.t, err)
+	defer log.Close()
+	process, err := cluster.StartProcess(cluster.ProcessOptions{Path: "/bin/bash", Args: []string{"-euc", commands}, Log: log})
+	require.NoError(o.t, err)
+	return func() {
+		_ = process.Signal(syscall.SIGKILL) // it may have exited already
+		<-process.Exited()
+	}
+}
