@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/reqctx"
 )
 
 // This file lets a member call its own gRPC services in process, on behalf of the client whose
@@ -93,6 +95,12 @@ func (s *localServices) As(ctx context.Context) *localConn {
 	c.metadata, _ = metadata.FromIncomingContext(ctx)
 	c.peer, _ = peer.FromContext(ctx)
 	return c
+}
+
+// OwnConn returns a connection for the member's own work, which has an administrator's permissions.
+// The audit log shows name as its user.
+func (s *Server) OwnConn(name string) grpc.ClientConnInterface {
+	return &localConn{services: s.inner, peer: &peer.Peer{AuthInfo: reqctx.Administrator{User: name}}}
 }
 
 // localConn implements grpc.ClientConnInterface.

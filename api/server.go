@@ -28,6 +28,7 @@ import (
 	"github.com/kvd-io/kvd/feature/diagnostics/usage"
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/internal/memlimit"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
@@ -71,7 +72,7 @@ type Server struct {
 	// routeQueries counts the requests that asked which member served them.
 	routeQueries atomic.Int64
 	started      atomic.Bool
-	// inner holds the services that the Lock and Election servers call in process.
+	// inner holds the services that the Lock and Election servers and OwnConn call in process.
 	inner      *localServices
 	health     *health.Server
 	httpServer *http.Server
@@ -293,7 +294,7 @@ func (s *Server) register() {
 		maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	s.watches = newGuardedStreams(s.cfg.Auth)
-	pb.RegisterAuthServer(outer, &authServer{headers: h, auth: s.cfg.Auth, store: s.cfg.Store, checkDisable: s.cfg.Tenancy.CheckAuthDisable})
+	pb.RegisterAuthServer(both, &authServer{headers: h, auth: s.cfg.Auth, store: s.cfg.Store, checkDisable: s.cfg.Tenancy.CheckAuthDisable})
 	watches := watchServer{
 		headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches,
 		admit: s.cfg.Tenancy.AdmitWatch, router: s.cfg.Router,
@@ -307,12 +308,15 @@ func (s *Server) register() {
 	pb.RegisterWatchServer(s.inner, &inside)
 	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, shedders: s.shedders, stopping: s.ctx})
 	pb.RegisterClusterServer(outer, &clusterServer{headers: h, membership: s.cfg.Membership})
-	pb.RegisterMaintenanceServer(outer, &maintenanceServer{
+	pb.RegisterMaintenanceServer(both, &maintenanceServer{
 		headers: h, router: s.cfg.Router, store: s.cfg.Store, health: s.cfg.Health, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard,
 		timeout: s.cfg.RequestTimeout,
 	})
 	for _, desc := range s.features.services {
 		outer.RegisterService(desc, nil)
+	}
+	if desc := s.features.services[kvdpb.StandbyAdmin_ServiceDesc.ServiceName]; desc != nil {
+		s.inner.RegisterService(desc, nil)
 	}
 	concurrency := &concurrencyServer{inner: s.inner, stopping: s.ctx, grace: s.cfg.RequestTimeout}
 	v3lockpb.RegisterLockServer(outer, concurrency)

@@ -97,10 +97,7 @@ func (c *Config) warnOfPlaintext(flag string, listening types.URLs, certificates
 func (c *Config) warnOfOpenPeerPort() {
 	certified := c.PeerTLS.ClientCertAuth || c.PeerTLS.TrustedCAFile != ""
 	for _, url := range c.ListenPeerURLs {
-		if url.Scheme == "unix" || url.Scheme == "unixs" || (url.Scheme == "https" && certified) {
-			continue
-		}
-		if ip := net.ParseIP(url.Hostname()); url.Hostname() == "localhost" || (ip != nil && ip.IsLoopback()) {
+		if !admitsAnyHost(url, certified) {
 			continue
 		}
 		c.warn("listen-peer-urls",

@@ -63,6 +63,7 @@ func (c *Config) options() []option {
 	table = append(table, c.featureOptions()...)
 	table = append(table, c.kvdOptions()...)
 	table = append(table, c.tenantOptions()...)
+	table = append(table, c.standbyOptions()...)
 	return append(table, c.olderOptions(named(table))...)
 }
 

@@ -55,6 +55,7 @@ func (c *Config) problems() problems {
 	c.checkLogging(&wrong)
 	c.checkTracing(&wrong)
 	c.checkTenants(&wrong)
+	c.checkStandby(&wrong)
 	return wrong
 }
 

@@ -53,7 +53,7 @@ type historyKeeper struct {
 func (h *historyKeeper) run() {
 	timer := newRetryTimer(timestampInterval, timestampInterval)
 	defer timer.stop()
-	active := func(v *clusterstate.View) bool { return v.Standby() == nil && h.Serving() }
+	active := func(v *clusterstate.View) bool { return v.OwnsHistory() && h.Serving() }
 	for h.await(h.ctx, active) == nil {
 		changed, v := h.Changed(), h.View()
 		if !active(v) {
@@ -86,13 +86,10 @@ func (h *historyKeeper) run() {
 // replicas keep) that are due. It reports whether some revisions had no timestamp.
 func (h *historyKeeper) keep(v *clusterstate.View) (undated bool) {
 	newest, _ := v.Times().Newest()
-	if v.Ownership.Epoch != h.epoch {
-		h.epoch, h.inherited = v.Ownership.Epoch, append(h.inherited, h.dateInherited(v)...)
-	}
+	due, assigned := h.undated(v, newest.Revision)
 	now := time.Now()
-	due := h.sequencing.timestamps(newest.Revision, h.inherited)
 	undated = len(due) > 0
-	if n := len(due); n > 0 && due[n-1].UnixMillis/1000 == now.Unix() && len(h.sequencing.seq.Timestamps(newest.Revision)) > 0 {
+	if n := len(due); n > 0 && due[n-1].UnixMillis/1000 == now.Unix() && assigned {
 		due = due[:n-1] // this second may get more revisions
 	}
 	if interval := v.TimestampInterval(); interval > timestampInterval && len(due) > 0 && len(h.inherited) == 0 {
@@ -117,6 +114,22 @@ func (h *historyKeeper) keep(v *clusterstate.View) (undated bool) {
 		h.log.Debug("placement: could not take note of the history", zap.Error(err))
 	}
 	return undated
+}
+
+// undated returns the timestamps of the revisions above recorded. assigned is set if more revisions
+// may follow in the same second.
+func (h *historyKeeper) undated(v *clusterstate.View, recorded int64) (due []clusterstate.PointInTime, assigned bool) {
+	if b := v.Standby(); b != nil { // the cluster state dates a standby's revisions, except the newest
+		h.epoch, h.inherited = v.Ownership.Epoch, nil
+		if v.WindowEnd-1 > recorded {
+			due = append(due, clusterstate.PointInTime{Revision: v.WindowEnd - 1, UnixMillis: cmp.Or(b.ArrivedMs, time.Now().UnixMilli())})
+		}
+		return due, b.ArrivedMs != 0
+	}
+	if v.Ownership.Epoch != h.epoch {
+		h.epoch, h.inherited = v.Ownership.Epoch, append(h.inherited, h.dateInherited(v)...)
+	}
+	return h.sequencing.timestamps(recorded, h.inherited), len(h.sequencing.seq.Timestamps(recorded)) > 0
 }
 
 // timestamps returns the timestamps of the revisions above recorded, in revision order: the

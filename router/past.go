@@ -117,7 +117,7 @@ func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 		p.at = g.First
 	case revision > g.First:
 		err = rpctypes.ErrGRPCFutureRev
-	case revision < r.oldest(g):
+	case revision < r.oldest(g) || r.cfg.Lost != nil && r.cfg.Lost(revision):
 		err = rpctypes.ErrGRPCCompacted
 	case revision < g.Reading.CompactRevision && reqctx.HidesCompacted(ctx):
 		err = status.Errorf(codes.PermissionDenied,

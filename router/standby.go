@@ -6,6 +6,7 @@ import (
 	"io"
 	"sync"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
@@ -68,6 +69,17 @@ func (r *Router) SendHistory(ctx context.Context, h *kvdpb.HistoryRequest) (all 
 	}
 	err = group.Wait()
 	return all, clientError(err)
+}
+
+// RangeCopied streams a standby's keys at the request's revision, which all shards must have
+// reached. During a copy, that revision may be above the one that clients can read.
+func (r *Router) RangeCopied(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
+	p, _, err := r.reads.pastAt(ctx, 0)
+	if err == nil {
+		p.at = req.Revision
+		err = r.reads.streamAt(ctx, req, p, p.at, send)
+	}
+	return clientError(err)
 }
 
 // within returns the events whose keys are in the span.

@@ -23,7 +23,7 @@ func (c *service) features(r role) []feature.Feature {
 		admin.NewLimitService(c.Operations, c.listLimits, c.limits.Run),
 		history.NewService(history.Reader{Router: c.Router, View: c.Placement.View}, admit),
 		history.NewUndo(c.Router, c.Leases, admit),
-		c.standby(r),
+		c.standby(),
 		admin.NewConsoleService(c.Config.EnableConsole, c.Config.EnableGRPCGateway),
 		feature.Feature{Metrics: []prometheus.Collector{r.newCollector(c.metricSources())}},
 	)

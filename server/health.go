@@ -27,6 +27,7 @@ type healthSources struct {
 	Storage *storage.Storage
 	Usage   *usage.Recorder
 	Backup  func() *kvdpb.ArchiverReport
+	Standby func() *kvdpb.StandbyReport
 	// Unchecked lists the owned shards whose corruption checks do not finish.
 	Unchecked func() []uint64
 	// Tenants is set only for the host cluster. HostAlarms is set only for a tenant, and returns
@@ -61,7 +62,7 @@ func openHealth(c *cluster.Cluster, s healthSources) *clusterHealth {
 		Reports: c.Reports, Peers: c.Mesh.Peers, Decisions: c.Placement.Decisions, Bottlenecks: c.Placement.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Surplus: s.Storage.SurplusBytes, Busiest: s.Usage.Busiest, Work: h.work, Archiver: s.Backup, Unchecked: s.Unchecked,
-		Excluded: c.Membership.Excluded, Hung: h.hung, NewerMembers: c.NewerMembers, AwaitsRecovery: c.Host.Restored,
+		Excluded: c.Membership.Excluded, Hung: h.hung, NewerMembers: c.NewerMembers, AwaitsRecovery: c.Host.Restored, Standby: s.Standby,
 	})
 	c.Reports.Condition = h.Condition.Report
 	h.Safety.Register(c.Calls)

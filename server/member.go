@@ -150,6 +150,9 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	if err := m.bootstrapAuth(ctx); err != nil {
 		return err
 	}
+	if err := m.server.follower.Bootstrap(ctx); err != nil {
+		return err
+	}
 	if err := m.tenants.Start(); err != nil {
 		return err
 	}

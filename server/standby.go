@@ -3,9 +3,11 @@ package server
 import (
 	"context"
 	"crypto/rand"
+	"path/filepath"
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/feature"
@@ -18,8 +20,8 @@ import (
 // caughtUpTimeout is how long a migration's cutover waits for all members to apply it.
 const caughtUpTimeout = 2 * time.Second
 
-// standby returns the feature that lets this cluster be the destination of a migration.
-func (c *service) standby(r role) feature.Feature {
+// openStandby creates what lets this cluster be a standby or the destination of a restore.
+func (c *service) openStandby(r role) {
 	svc := migrate.NewStandby(migrate.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, CheckSpace: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
@@ -28,21 +30,39 @@ func (c *service) standby(r role) feature.Feature {
 			return secret, err
 		},
 		Admission: &admission.Control{Tenant: r.tenancy.Bulk, Memory: r.tenancy.Memory}, AdmitUsers: c.tenant.admitUsers,
-		BcryptCost: int(c.Config.BcryptCost), StreamRange: c.Router.RangeStream,
+		BcryptCost: int(c.Config.BcryptCost), StreamRange: c.Router.RangeCopied,
 		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
-	f := migrate.NewService(standbyService{svc, c})
+	c.follower = migrate.NewFollower(svc, migrate.FollowerConfig{
+		Leads: c.Placement.Serving, Changed: c.Placement.Changed, Conn: func() grpc.ClientConnInterface { return c.API.OwnConn("(standby)") },
+		Sources: &c.Config.Standby, Tenant: c.Tenant != nil, Exposed: c.exposed,
+		Dir: filepath.Join(c.Dir, "standby"), AwaitTurn: c.Host.Snapshots.AcquireSource,
+	})
+}
+
+// exposed implements migrate.FollowerConfig.Exposed.
+func (c *service) exposed() bool {
+	if c.Tenant == nil {
+		return c.Config.AdmitsAnyHost()
+	}
+	t := c.Tenant()
+	return len(t.ClientCa) == 0 && (t.Open || c.Config.AdmitsAnyHost())
+}
+
+// standby returns the feature that serves a standby's API.
+func (c *service) standby() feature.Feature {
+	f := migrate.NewService(standbyService{c.follower, c})
 	f.Methods = append(f.Methods, migrate.RestoreMethods(&migrate.Restorer{
-		Standby: svc, Send: c.Router.SendHistory, Leases: c.Leases.List,
+		Standby: c.follower.Standby, Send: c.Router.SendHistory, Leases: c.Leases.List,
 	})...)
-	f.Metrics = append(f.Metrics, migrate.Metrics{View: c.Placement.View})
+	f.Metrics = append(f.Metrics, c.follower)
 	return f
 }
 
-// standbyService wraps migrate.Standby. Its Status method also reports this member's
+// standbyService wraps migrate.Follower. Its Status method also reports this member's
 // capabilities for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
-	*migrate.Standby
+	*migrate.Follower
 	server *service
 }
 

@@ -173,6 +173,7 @@ func (s *tenantMember) Join(ctx context.Context) error {
 		s.Go(s.Events.CatchUp)
 	}
 	s.FollowUpOnRecovery()
+	s.Go(s.follower.Run) // unlike the background loops, it also runs while the tenant is idle
 	s.OnClose(s.background.close)
 	s.joined.Store(true)
 	if s.visited.Load() {

@@ -80,7 +80,7 @@ func (c *service) Report(r *kvdpb.SeatReport, brief bool) {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
 	r.AuthEnabled = c.Placement.Auth().Enabled()
-	migrate.Report(r, c.Placement.View())
+	migrate.Report(r, c.Placement.View(), c.follower.Report())
 	c.backups.Report(r, brief)
 	r.MemoryShareUsed = c.Memory.Sessions.Used()
 	if brief {

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/internal/passwords"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // addAuthApply adds a subcommand to etcdctl's auth command.
@@ -87,7 +88,7 @@ func readUsers(path string) (users []grantedUser, passwordOf map[string]string, 
 	var file struct {
 		Users []grantedUser `yaml:"users"`
 	}
-	text, err := cli.ReadYAML(path, &file)
+	text, err := textutil.ReadYAML(path, &file)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -79,6 +79,10 @@ var operations = map[string]cli.Operation{
 	"tree":           reads("Reading the keys"),
 	"undo":           reads("Planning the undo"),
 
+	"standby start":  changes("Connecting to the source", "standby status"),
+	"standby stop":   changes("Stopping the standby", "standby status"),
+	"standby verify": {Phase: "Comparing", Outcome: "The comparison has stopped. Replication is not affected."},
+
 	"tenant apply":    resumes("Applying the tenants"),
 	"tenant create":   changes("Creating the tenant", "tenant list"),
 	"tenant delete":   changes("Deleting the tenant", "tenant list"),

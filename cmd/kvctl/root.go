@@ -60,6 +60,7 @@ func newRoot() *cobra.Command {
 		historycmd.NewHistoryCommand(global),
 		historycmd.NewUndoCommand(global),
 		migratecmd.NewCommand(global),
+		migratecmd.NewStandbyCommand(global),
 		admincmd.NewLimitCommand(global),
 		admincmd.NewRecoverCommand(global),
 		admincmd.NewClusterCommand(global),

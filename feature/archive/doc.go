@@ -11,7 +11,7 @@
 //	ID-NUMBER/log/FROM-TO-TIME-RUN.kvdlog   the changes of revisions FROM to TO
 //	ID-NUMBER/base/REVISION-TIME-RUN.db     a base: a snapshot of the store; .db.age if encrypted
 //	ID-NUMBER/damaged/TIME-SIZE-NAME        an empty marker of a file that is known to be corrupt
-//	ID-NUMBER/mark-...                      empty markers; see marker.go
+//	ID-NUMBER/mark-...                      empty markers; see marker.go and standby.go
 //	kvd-tenants/NAME-CLUSTER/ID-NUMBER/...  the same for each tenant, with the host cluster's ID
 //
 // The file names are enough to decide what can be restored (windows.go) and to continue a backup,

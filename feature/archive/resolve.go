@@ -106,6 +106,9 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 // right after a base snapshot. For a time within one second after a snapshot, revisionAt therefore
 // returns at least the snapshot's revision.
 func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int64, error) {
+	if err := c.checkGaps(at); err != nil {
+		return 0, err
+	}
 	moments, err := c.pointsAround(ctx, from, at)
 	if err != nil {
 		return 0, err

@@ -91,6 +91,8 @@ type Config struct {
 	// Archiver returns this member's status report for the continuous backup, or nil if backup is
 	// disabled.
 	Archiver func() *kvdpb.ArchiverReport
+	// Standby, if set, returns the leader's report on following a standby's source, or nil.
+	Standby func() *kvdpb.StandbyReport
 	// Tenant returns the name of the tenant; empty for the host cluster.
 	Tenant func() string
 	// Copying lists the shards whose data this member is copying and has recently made progress on.
@@ -186,6 +188,9 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 		SharedSettings: c.cfg.SharedSettings, KeptEtcdDir: keptEtcdDir(c.cfg.DataDir),
 		DiskHung: c.cfg.Hung() > 0, Bottlenecks: c.cfg.Bottlenecks(), Archiver: c.cfg.Archiver(),
 		CopyingShards: c.cfg.Copying(), Copies: c.cfg.Copies(), UncheckedShards: c.cfg.Unchecked(),
+	}
+	if c.cfg.Standby != nil {
+		r.Standby = c.cfg.Standby()
 	}
 	if req.WithSurplus {
 		r.SurplusBytes = c.cfg.Surplus()

@@ -90,10 +90,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Warnings = uncheckedShards(out)
-	standby := migrate.HealthOf(v, time.Now())
-	if p := standby.Warning(to); p != nil {
-		out.Warnings = append(out.Warnings, p)
-	}
+	standby := migrate.DescribeStandby(out, v, g.reports[out.LeaderMemberId].GetStandby())
 	if addCapacity != nil {
 		k.limits = addCapacity(out)
 	}
@@ -114,8 +111,8 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 			Advice: "use another endpoint; this member exits once its replicas have been replaced",
 		}}
 	}
-	if p := standby.Problem(to); p != nil {
-		out.Problems = append(out.Problems, p)
+	if standby != nil {
+		out.Problems = append(out.Problems, standby)
 	}
 	migrate.DescribeRollback(out, v, to)
 	return out

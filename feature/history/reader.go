@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/feature/archive"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -47,7 +48,7 @@ func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) 
 	}
 	resp := &kvdpb.HistoryReachResponse{Oldest: p.pointInTime(oldest), Newest: p.pointInTime(g.First), CompactRevision: g.Reading.CompactRevision}
 	for m := range p.View().PointsInTime() {
-		if m.Revision >= oldest {
+		if m.Revision >= oldest && p.View().GapAt(m.UnixMillis) == nil {
 			resp.Timed = &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis}
 			break
 		}
@@ -85,7 +86,7 @@ func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (
 	switch {
 	case revision > g.First:
 		return nil, rpctypes.ErrGRPCFutureRev
-	case revision < oldest:
+	case revision < oldest || p.View().Lost(revision):
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{p.pointInTime(revision)}}, nil
@@ -108,7 +109,7 @@ func (p Reader) awaitTimestamps(ctx context.Context, at time.Time, current int64
 	for range timestampTimeout / timestampPoll {
 		v := p.View()
 		newest, ok := v.Times().Newest()
-		if !ok || newest.Revision >= current || newest.UnixMillis > at.UnixMilli() || v.Standby() != nil || v.TimestampInterval() > time.Second {
+		if !ok || newest.Revision >= current || newest.UnixMillis > at.UnixMilli() || !v.OwnsHistory() || v.TimestampInterval() > time.Second {
 			return nil
 		}
 		if !timeutil.Sleep(ctx, timestampPoll) {
@@ -122,16 +123,18 @@ func (p Reader) awaitTimestamps(ctx context.Context, at time.Time, current int64
 const maxClockSkew = 2 * time.Second
 
 func (p Reader) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryResolveResponse, error) {
-	switch ago := time.Since(at); {
+	switch ago, gap := time.Since(at), p.View().GapAt(at.UnixMilli()); {
 	case ago < -maxClockSkew:
 		return nil, status.Error(codes.OutOfRange, "kvd: the requested time is in the future")
+	case gap != nil:
+		return nil, status.Errorf(codes.OutOfRange, "kvd: %v", archive.StandbyGapError(gap, at.UTC()))
 	case ago <= 0:
 		return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: newest, UnixMillis: at.UnixMilli()}}}, nil
 	}
 	v, resp := p.View(), &kvdpb.HistoryResolveResponse{}
 	found := v.At(at.UnixMilli(), time.Now().UnixMilli())
 	for _, m := range found {
-		if m.Revision >= oldest {
+		if m.Revision >= oldest && !v.Lost(m.Revision) {
 			resp.Moments = append(resp.Moments, &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis})
 		}
 	}

@@ -29,12 +29,27 @@ type Health struct {
 	silence, lag time.Duration
 }
 
-// HealthOf returns the health of a standby, or nil if the cluster is not a standby.
-func HealthOf(v *clusterstate.View, now time.Time) *Health {
-	if v.Standby() == nil {
-		return nil
+// DescribeStandby adds the state of a standby to a status. leader is the leader's
+// Follower.Report, or nil. It returns what makes the standby unhealthy, or nil.
+func DescribeStandby(out *kvdpb.StatusResponse, v *clusterstate.View, leader *kvdpb.StandbyReport) (problem *kvdpb.Problem) {
+	var warning *kvdpb.Problem
+	switch b, cluster := v.Standby(), textutil.CommandTarget(out.Tenant); {
+	case b == nil:
+	case b.Follower == nil:
+		h := newHealth(b, v.Auth.Standby().Copying, time.Now())
+		problem, warning = h.Problem(cluster), h.Warning(cluster)
+	default:
+		out.Standby = followerReport(v, leader)
+		if p, minor := followerProblem(out.Standby, cluster); minor {
+			warning = p
+		} else {
+			problem = p
+		}
 	}
-	return newHealth(v.Standby(), v.Auth.Standby().Copying, now)
+	if warning != nil {
+		out.Warnings = append(out.Warnings, warning)
+	}
+	return problem
 }
 
 func newHealth(b *kvdpb.Standby, unreadable bool, now time.Time) *Health {
@@ -54,11 +69,8 @@ func (h *Health) diverged() bool {
 	return h.standby.Incomplete || h.standby.Comparison.GetDifference() != ""
 }
 
-// Problem returns what makes a standby unhealthy, or nil. h may be nil.
+// Problem returns what makes a standby unhealthy, or nil.
 func (h *Health) Problem(cluster textutil.CommandTarget) *kvdpb.Problem {
-	if h == nil {
-		return nil
-	}
 	p := &kvdpb.Problem{Kind: kvdpb.Problem_STANDBY_BEHIND, Command: cluster.Command("migrate status")}
 	switch {
 	case h.standby.Restore != nil:
@@ -87,9 +99,9 @@ func (h *Health) Problem(cluster textutil.CommandTarget) *kvdpb.Problem {
 }
 
 // Warning returns a warning if the standby's initial copy of its source has not finished, and
-// otherwise nil. h may be nil.
+// otherwise nil.
 func (h *Health) Warning(cluster textutil.CommandTarget) *kvdpb.Problem {
-	if h == nil || !h.copying || h.standby.Incomplete || h.standby.Restore != nil {
+	if !h.copying || h.standby.Incomplete || h.standby.Restore != nil {
 		return nil
 	}
 	return &kvdpb.Problem{
@@ -99,9 +111,11 @@ func (h *Health) Warning(cluster textutil.CommandTarget) *kvdpb.Problem {
 }
 
 // Report fills in the migration fields of a tenant member's report to the host cluster: any problem
-// with its standby, and whether it is fenced.
-func Report(r *kvdpb.SeatReport, v *clusterstate.View) {
-	r.StandbyProblem = HealthOf(v, time.Now()).Problem(textutil.HostCluster).GetWhat()
+// with its standby, and whether it is fenced. own is this member's Follower.Report.
+func Report(r *kvdpb.SeatReport, v *clusterstate.View, own *kvdpb.StandbyReport) {
+	if own != nil || v.Standby().GetFollower() == nil {
+		r.StandbyProblem = DescribeStandby(&kvdpb.StatusResponse{}, v, own).GetWhat()
+	}
 	if p := RollbackProblem(v.Rollback(), time.Now(), textutil.HostCluster); v.Rollback().GetProblem() != "" && !replaced(v) {
 		r.StandbyProblem = p.What
 	}
@@ -131,29 +145,3 @@ var (
 	copyingDesc  = prometheus.NewDesc("kvd_standby_copying", "1 while the standby's copy of its source is incomplete.", nil, nil)
 	divergedDesc = prometheus.NewDesc("kvd_standby_diverged", "1 if the standby is known to differ from its source.", nil, nil)
 )
-
-// Metrics exports the health of a standby. It exports nothing for other clusters.
-type Metrics struct{ View func() *clusterstate.View }
-
-// Describe implements prometheus.Collector.
-func (Metrics) Describe(ch chan<- *prometheus.Desc) {
-	ch <- lagDesc
-	ch <- copyingDesc
-	ch <- divergedDesc
-}
-
-// Collect implements prometheus.Collector.
-func (m Metrics) Collect(ch chan<- prometheus.Metric) {
-	h := HealthOf(m.View(), time.Now())
-	if h == nil {
-		return
-	}
-	ch <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, h.lag.Seconds())
-	for desc, set := range map[*prometheus.Desc]bool{copyingDesc: h.copying, divergedDesc: h.diverged()} {
-		value := 0.0
-		if set {
-			value = 1
-		}
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
-	}
-}

@@ -148,7 +148,7 @@ func (r *Restorer) write(ctx context.Context, batch *kvdpb.RestoreBatch, size in
 	if err := r.Standby.takeLeases(ctx, batch.Session, batch.Leases); err != nil || len(batch.Events) == 0 {
 		return err
 	}
-	return r.Standby.writeEvents(ctx, batch.Session, size, func(ctx context.Context, v *clusterstate.View) error {
+	return r.Standby.writeEvents(ctx, batch.Session, batch.Events, size, func(ctx context.Context, v *clusterstate.View) error {
 		req := request(v, batch.Range)
 		req.Events = batch.Events
 		_, err := r.Send(ctx, req)

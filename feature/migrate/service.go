@@ -6,11 +6,12 @@ import (
 )
 
 var policies = feature.Policies{
-	"Status Tell":      {Cost: feature.Essential},
-	"Keys":             {Cost: feature.Metered, Memory: feature.HoldsList},
-	"Follow Copy Open": {Cost: feature.Essential, Audit: feature.AuditAll},
-	"Users":            {Cost: feature.Metered, Storage: feature.StoresAuth, Audit: feature.AuditAll},
-	"Write":            {Cost: feature.Paced, Storage: feature.StoresData, Availability: feature.WithoutQuorum},
+	"Start Stop Verify": {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll},
+	"Status Tell":       {Cost: feature.Essential},
+	"Keys":              {Cost: feature.Metered, Memory: feature.HoldsList},
+	"Follow Copy Open":  {Cost: feature.Essential, Audit: feature.AuditAll},
+	"Users":             {Cost: feature.Metered, Storage: feature.StoresAuth, Audit: feature.AuditAll},
+	"Write":             {Cost: feature.Paced, Storage: feature.StoresData, Availability: feature.WithoutQuorum},
 }
 
 // NewService returns the feature that serves the StandbyAdmin gRPC service.

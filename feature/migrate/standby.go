@@ -14,6 +14,8 @@ import (
 
 	"github.com/kvd-io/kvd/admission"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/internal/memlimit"
 	"github.com/kvd-io/kvd/internal/protoutil"
 	"github.com/kvd-io/kvd/placement"
@@ -55,7 +57,7 @@ type Config struct {
 	AdmitUsers func(*kvdpb.AuthState) error
 	// BcryptCost is the member's --bcrypt-cost.
 	BcryptCost int
-	// StreamRange reads a range in chunks.
+	// StreamRange reads a range in chunks; see router.Router.RangeCopied.
 	StreamRange admission.RangeReader
 	Logger      *zap.Logger
 }
@@ -127,7 +129,7 @@ func (s *Standby) now() *kvdpb.StandbyStatus {
 	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), Restored: v.Restored(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
 	now.Rollback = v.Rollback()
 	if b != nil {
-		now.Reached, now.Copying = v.WindowEnd-1, v.Auth.Standby().Copying
+		now.Reached, now.Copying = v.Reached(), v.Auth.Standby().Copying
 	}
 	return now
 }
@@ -136,6 +138,9 @@ func (s *Standby) now() *kvdpb.StandbyStatus {
 func (s *Standby) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
 	if err := checkName("the source's name", req.Name); err != nil {
 		return nil, err
+	}
+	if req.Follower != nil || req.Replaces != 0 {
+		return nil, invalid("following a source begins with StandbyAdmin.Start")
 	}
 	if req.Restore != nil || req.RestoreOptions != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: a restore begins with RestoreAdmin.Begin")
@@ -241,6 +246,9 @@ func (s *Standby) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*k
 // Keys implements kvdpb.StandbyAdminServer. It also works during a copy, so that the migration tool
 // can compare the keys with the source's.
 func (s *Standby) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvdpb.StandbyKeysResponse, error) {
+	if _, err := s.Status(ctx, nil); err != nil { // the view must include the last batch
+		return nil, err
+	}
 	if err := s.checkSession(ctx, req.Session); err != nil {
 		return nil, err
 	}
@@ -249,13 +257,19 @@ func (s *Standby) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvd
 		from = append(append(from[:0], req.After...), 0)
 	}
 	resp, size, full := &kvdpb.StandbyKeysResponse{}, 0, false
-	query := &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: true, Limit: maxKeysPerPage}
+	query := &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: !req.Sums, Limit: maxKeysPerPage}
+	query.Revision = s.cfg.Placement.View().Reached()
 	err := s.cfg.StreamRange(auth.Exempt(ctx), query, func(chunk *pb.RangeResponse) error {
 		for _, kv := range chunk.Kvs {
 			if full = size >= maxPageBytes; full {
 				return errPageFull
 			}
 			resp.Keys, size = append(resp.Keys, bytes.Clone(kv.Key)), size+len(kv.Key)
+			if req.Sums {
+				resp.Sums = append(resp.Sums, client.Sum(&etcdfile.KeyValue{
+					Key: kv.Key, Value: kv.Value, Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease,
+				}))
+			}
 		}
 		resp.More = chunk.More
 		return nil

@@ -186,7 +186,7 @@ func (r *feed) round(ctx context.Context) error {
 	r.granted = nil
 	if whole := r.complete(); whole > 0 {
 		events := r.events[:whole]
-		err := r.s.writeEvents(ctx, r.session, r.size, func(ctx context.Context, v *clusterstate.View) error {
+		err := r.s.writeEvents(ctx, r.session, events, r.size, func(ctx context.Context, v *clusterstate.View) error {
 			_, err := r.s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact, Events: events})
 			return err
 		})
@@ -216,16 +216,24 @@ func (r *feed) round(ctx context.Context) error {
 // advance records the standby's new revision in the placement group. Unlike Standby.change, it does
 // not read the status afterward, which would delay every batch.
 func (s *Standby) advance(ctx context.Context, session uint64, from, to int64) error {
-	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session,
-		Step: &kvdpb.StandbyCommand_Advance{Advance: &kvdpb.StandbyAdvance{From: from, To: to}}}))
+	step := &kvdpb.StandbyAdvance{From: from, To: to}
+	if s.cfg.Placement.View().Standby().GetFollower() != nil {
+		step.AtMs = time.Now().UnixMilli()
+	}
+	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Advance{Advance: step}}))
 	return refusal(err)
 }
 
 // writeEvents checks the quota for events of the given size, and calls write until it succeeds. In
 // a tenant, a large batch waits for its turn like any other large write.
-func (s *Standby) writeEvents(ctx context.Context, session uint64, size int, write func(context.Context, *clusterstate.View) error) error {
-	if err := s.cfg.CheckSpace(ctx, size); err != nil {
-		return err
+func (s *Standby) writeEvents(
+	ctx context.Context, session uint64, events []*kvdpb.HistoryEvent, size int, write func(context.Context, *clusterstate.View) error,
+) error {
+	// Deletes need no space, unless a tenant's own user could make up any number of them.
+	if s.limited(ctx) || slices.ContainsFunc(events, func(e *kvdpb.HistoryEvent) bool { return !e.Deleted }) {
+		if err := s.cfg.CheckSpace(ctx, size); err != nil {
+			return err
+		}
 	}
 	return s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
 		if size >= admission.LargeMessage {

@@ -16,9 +16,9 @@ import (
 //     revision, and it is the value that is written to the shards' logs. kvdpb's History service
 //     can read down to the floor.
 //
-// Below compatibility level 3 the two are equal. They are also equal on a standby, while a NOSPACE
-// alarm is active, and if the setting history-seconds is 0. From level 5 on, that setting does not
-// discard changes that the continuous backup has not stored.
+// Below compatibility level 3 the two are equal. They are also equal on the standby of a
+// migration, while a NOSPACE alarm is active, and if the setting history-seconds is 0. From level 5
+// on, that setting does not discard changes that the continuous backup has not stored.
 //
 // A recovery compacts the store although no client has asked for that, possibly after a long
 // outage. From level 11 on, the floor therefore stands still for history-seconds after a recovery,
@@ -122,17 +122,21 @@ func (s *State) keepHistory(c *kvdpb.KeepHistory) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_INVALID, "revision %d at %d ms", c.GetRevision(), c.GetUnixMillis())
 	}
 	if newest, _ := s.times.Newest(); c.Revision > newest.Revision {
-		times, block := s.times.with(PointInTime{c.Revision, c.UnixMillis})
-		s.times = times
-		s.dirty.times[block.Revision] = block
+		s.addTimestamp(PointInTime{c.Revision, c.UnixMillis})
 	}
 	s.raiseFloor(min(c.GetFloor(), s.compactRevision))
 	s.trimTimes()
 	return applied()
 }
 
+func (s *State) addTimestamp(m PointInTime) {
+	times, block := s.times.with(m)
+	s.times = times
+	s.dirty.times[block.Revision] = block
+}
+
 func (s *State) raiseFloor(to int64) {
-	if to > s.historyFloor {
+	if to = skipLost(s.standby, to); to > s.historyFloor {
 		s.historyFloor = to
 		s.dirty.meta = true
 	}
@@ -147,8 +151,8 @@ func (s *State) trimTimes() {
 }
 
 // dropUnretainedHistory runs after each command. It gives up the history below the compaction
-// revision if the setting history-seconds is 0, a NOSPACE alarm is active, or the cluster is a
-// standby.
+// revision if the setting history-seconds is 0, a NOSPACE alarm is active, or the cluster is the
+// standby of a migration.
 func (s *State) dropUnretainedHistory() {
 	if s.Level < version.Level3 || s.historyFloor >= s.compactRevision {
 		return
@@ -156,11 +160,12 @@ func (s *State) dropUnretainedHistory() {
 	c := s.Elastic.Settings
 	none := c != nil && c.HistorySeconds != nil && *c.HistorySeconds == 0
 	full := slices.ContainsFunc(s.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NO_SPACE })
-	if !none && (!full || s.compactRevision == s.lastRecovery.GetRevision()) && s.standby == nil {
+	keeps := s.standby == nil || s.standby.Follower != nil
+	if !none && (!full || s.compactRevision == s.lastRecovery.GetRevision()) && keeps {
 		return
 	}
 	floor := s.compactRevision
-	if stored, held := backupStored(s.backup, c, s.historyFloor); held && !full && s.standby == nil && s.Level >= version.Level5 {
+	if stored, held := backupStored(s.backup, c, s.historyFloor); held && !full && keeps && s.Level >= version.Level5 {
 		floor = min(floor, stored)
 	}
 	s.raiseFloor(floor)

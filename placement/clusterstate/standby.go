@@ -26,6 +26,7 @@ import (
 //	comparison  Records the result of a comparison with the source, for operators.
 //	open        Cuts over: the cluster stops being a standby and continues with the next
 //	            revision.
+//	gap         Begins or ends a period in which the standby is not current (follower.go).
 //	finish      Replaces copy, advance, users and open if the source is a backup (restore.go).
 //
 // A shard's last revision shows up to where the shard has copied the source (see package shard).
@@ -48,6 +49,8 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	switch {
 	case b == nil:
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "the cluster is not a standby")
+	case c.GetComparison().GetDifference() != "" && b.Follower != nil:
+		return s.stopDiverged(c.GetComparison())
 	case c.GetComparison() != nil:
 		return s.recordStandbyProgress(b.Progress, c.GetComparison())
 	case b.Session != c.GetSession():
@@ -66,8 +69,11 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 			return Reject(kvdpb.PlacementResult_INVALID, "a copy that is exact from revision %d on, and %d is reached", exact, s.reached())
 		}
 		next.Exact = max(exact, b.Exact)
+		s.beginGap(next)
 	case *kvdpb.StandbyCommand_Advance:
 		return s.advanceStandby(step.Advance)
+	case *kvdpb.StandbyCommand_Gap:
+		return s.recordGap(next, step.Gap)
 	case *kvdpb.StandbyCommand_Users:
 		return s.replaceUsers(step.Users)
 	case *kvdpb.StandbyCommand_KeepUsers:
@@ -79,11 +85,14 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 		return s.recordStandbyProgress(step.Progress, b.Comparison)
 	case *kvdpb.StandbyCommand_Open:
 		switch {
-		case s.copying(b):
+		case s.copying(b) || s.reached() < b.Exact:
 			return Reject(kvdpb.PlacementResult_BUSY, "the copy is not complete: it has reached revision %d of %d",
 				s.reached(), b.Exact)
 		case step.Open.GetRevision() != s.reached():
 			return Reject(kvdpb.PlacementResult_STALE, "revision %d is reached, not %d", s.reached(), step.Open.GetRevision())
+		}
+		if b.Follower != nil {
+			s.raiseFloor(b.Exact) // nothing records the lost revisions from here on
 		}
 		next = nil
 		s.origin = &kvdpb.StandbyOrigin{Source: b.Source, Name: b.Name, Revision: s.reached(), AtMs: step.Open.GetAtMs(), Fences: b.Fences}
@@ -110,12 +119,16 @@ func incomplete() *kvdpb.PlacementResult {
 }
 
 // reached returns the revision up to which a standby has replicated its source.
-func (s *State) reached() int64 { return s.WindowEnd - 1 }
+func (s *State) reached() int64 { return max(s.WindowEnd-1, s.standby.GetCopied()) }
+
+// Reached returns the revision after which replication to a standby continues. It exceeds the
+// readable revision only during a copy.
+func (v *View) Reached() int64 { return max(v.WindowEnd-1, v.standby.GetCopied()) }
 
 // copying reports whether the standby's data is incomplete, so that it does not match any revision
 // of the source.
 func (s *State) copying(b *kvdpb.Standby) bool {
-	return b.GetIncomplete() || b.GetRestore() != nil || s.reached() < b.GetExact()
+	return b.GetIncomplete() || b.GetRestore() != nil || s.reached() < b.GetExact() && !s.servesDuringCopy(b)
 }
 
 func (s *State) standbyResult() *kvdpb.PlacementResult {
@@ -148,8 +161,12 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	if refused := s.checkRestore(c.Restore); refused != nil {
 		return refused
 	}
+	if refused := s.checkFollower(c); refused != nil {
+		return refused
+	}
 	switch {
-	case c.GetSource() == 0 || c.Source == s.clusterID && c.Restore == nil:
+	// Members tell a source from their own cluster by its incarnation ID.
+	case c.GetSource() == 0 || c.Source == s.clusterID && c.Restore == nil && c.Follower == nil && b.GetFollower() == nil:
 		return Reject(kvdpb.PlacementResult_INVALID, "a cluster cannot follow cluster %x", c.GetSource())
 	case b.GetIncomplete():
 		return incomplete()
@@ -175,6 +192,7 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 			next.OwnUsers, next.BeganWithoutAuth = c.KeepAuth && s.Auth.Enabled(), !s.Auth.Enabled()
 		}
 	}
+	s.continueFollower(next, c)
 	s.setStandby(next)
 	return s.standbyResult()
 }
@@ -210,6 +228,9 @@ func (s *State) advanceStandby(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult {
 		return s.standbyResult()
 	case c.From != reached:
 		return Reject(kvdpb.PlacementResult_STALE, "revision %d is reached, not %d", reached, c.From)
+	}
+	if s.standby.Follower != nil {
+		return s.advanceFollower(c)
 	}
 	copied := s.copying(s.standby)
 	s.WindowEnd = c.To + 1

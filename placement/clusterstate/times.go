@@ -85,18 +85,21 @@ func (t Times) Of(revision int64) (first PointInTime, ok bool) {
 // the time at which the cluster began to serve it. The cluster does not know when the copied
 // revisions were written, so any timestamps that it has for them are meaningless.
 func (v *View) lastCopied() PointInTime {
-	if v.standby != nil {
+	if v.standby != nil && v.standby.Follower == nil {
 		return PointInTime{Revision: math.MaxInt64}
 	}
 	return PointInTime{v.origin.GetRevision() + v.origin.GetBump(), v.origin.GetAtMs()}
 }
 
 // Copied reports whether a revision came from a migration's source or from a backup, so that the
-// time of its write is unknown.
-func (v *View) Copied(revision int64) bool { return revision <= v.lastCopied().Revision }
+// time of its write is unknown. With a follower, that applies only to the revisions of gaps.
+func (v *View) Copied(revision int64) bool {
+	return revision <= v.lastCopied().Revision || v.arrivedInGap(revision)
+}
 
 // PointsInTime yields the timestamps that show when revisions were current in this cluster, oldest
-// first. After a migration or a restore, they begin at the cutover. A standby has none.
+// first. After a migration or a restore, they begin at the cutover. Those of a standby say
+// nothing about a time within a gap (GapAt).
 func (v *View) PointsInTime() iter.Seq[PointInTime] {
 	return func(yield func(PointInTime) bool) {
 		cutover, replaced := v.lastCopied(), false

@@ -55,8 +55,18 @@ type Standby struct {
 	Restore *StandbyRestore `protobuf:"bytes,12,opt,name=restore,proto3" json:"restore,omitempty"`
 	// restore_options are those of the restore's latest session. Since level 8.
 	RestoreOptions *RestoreOptions `protobuf:"bytes,13,opt,name=restore_options,json=restoreOptions,proto3" json:"restore_options,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// follower is set if the members follow the source themselves. The remaining fields are used only
+	// then. Since level 11.
+	Follower *StandbyFollower `protobuf:"bytes,14,opt,name=follower,proto3" json:"follower,omitempty"`
+	// gaps lists the periods in which the standby was not current, oldest first.
+	Gaps []*StandbyGap `protobuf:"bytes,15,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// copied is the progress of a copy that is not exact yet. Clients keep reading the last exact
+	// revision meanwhile.
+	Copied int64 `protobuf:"varint,16,opt,name=copied,proto3" json:"copied,omitempty"`
+	// arrived_ms is when the standby's revision arrived.
+	ArrivedMs     int64 `protobuf:"varint,17,opt,name=arrived_ms,json=arrivedMs,proto3" json:"arrived_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Standby) Reset() {
@@ -180,6 +190,396 @@ func (x *Standby) GetRestoreOptions() *RestoreOptions {
 	return nil
 }
 
+func (x *Standby) GetFollower() *StandbyFollower {
+	if x != nil {
+		return x.Follower
+	}
+	return nil
+}
+
+func (x *Standby) GetGaps() []*StandbyGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *Standby) GetCopied() int64 {
+	if x != nil {
+		return x.Copied
+	}
+	return 0
+}
+
+func (x *Standby) GetArrivedMs() int64 {
+	if x != nil {
+		return x.ArrivedMs
+	}
+	return 0
+}
+
+// StandbyFollower describes the replicator that runs on a standby's leader.
+type StandbyFollower struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Source *StandbySource         `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// feeder is the ID of the last replicator that a member ran. It differs from Standby.feeder after
+	// kvctl has taken over, for example for a cutover.
+	Feeder uint64 `protobuf:"varint,2,opt,name=feeder,proto3" json:"feeder,omitempty"`
+	// stopped is set by an operator, or when the standby has diverged.
+	Stopped bool `protobuf:"varint,3,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// incarnation is the incarnation ID of a kvd source, or 0.
+	Incarnation   uint64 `protobuf:"fixed64,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyFollower) Reset() {
+	*x = StandbyFollower{}
+	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyFollower) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyFollower) ProtoMessage() {}
+
+func (x *StandbyFollower) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyFollower.ProtoReflect.Descriptor instead.
+func (*StandbyFollower) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StandbyFollower) GetSource() *StandbySource {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *StandbyFollower) GetFeeder() uint64 {
+	if x != nil {
+		return x.Feeder
+	}
+	return 0
+}
+
+func (x *StandbyFollower) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *StandbyFollower) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+// StandbySource tells the members how to connect to the source. It holds no credentials. If it is
+// empty, each member uses its own --standby-of settings.
+type StandbySource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// context is a name in each member's --standby-contexts-file.
+	Context string `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`
+	// endpoints are the URLs of a source that needs no credentials.
+	Endpoints     []string `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbySource) Reset() {
+	*x = StandbySource{}
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbySource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbySource) ProtoMessage() {}
+
+func (x *StandbySource) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbySource.ProtoReflect.Descriptor instead.
+func (*StandbySource) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *StandbySource) GetContext() string {
+	if x != nil {
+		return x.Context
+	}
+	return ""
+}
+
+func (x *StandbySource) GetEndpoints() []string {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
+// StandbyGap is a period in which a standby was not known to be current, so that it cannot tell
+// which revision the source had at a given time.
+type StandbyGap struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The standby was current with the revision after at from_ms, which is 0 for the first copy.
+	After  int64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	FromMs int64 `protobuf:"varint,2,opt,name=from_ms,json=fromMs,proto3" json:"from_ms,omitempty"`
+	// It was current again with the revision until at until_ms. Both are 0 while the gap lasts.
+	Until   int64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
+	UntilMs int64 `protobuf:"varint,4,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	// The source compacted the revisions from first_lost to last_lost before they arrived. Both are 0
+	// if no revision was lost.
+	FirstLost     int64 `protobuf:"varint,5,opt,name=first_lost,json=firstLost,proto3" json:"first_lost,omitempty"`
+	LastLost      int64 `protobuf:"varint,6,opt,name=last_lost,json=lastLost,proto3" json:"last_lost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyGap) Reset() {
+	*x = StandbyGap{}
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyGap) ProtoMessage() {}
+
+func (x *StandbyGap) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyGap.ProtoReflect.Descriptor instead.
+func (*StandbyGap) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StandbyGap) GetAfter() int64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *StandbyGap) GetFromMs() int64 {
+	if x != nil {
+		return x.FromMs
+	}
+	return 0
+}
+
+func (x *StandbyGap) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *StandbyGap) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *StandbyGap) GetFirstLost() int64 {
+	if x != nil {
+		return x.FirstLost
+	}
+	return 0
+}
+
+func (x *StandbyGap) GetLastLost() int64 {
+	if x != nil {
+		return x.LastLost
+	}
+	return 0
+}
+
+// StandbyReport describes a standby whose members follow the source themselves.
+type StandbyReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// phase is "connecting", "saving", "copying", "following", "stopped", "diverged", or "external"
+	// while kvctl replicates. It is empty if the leader has not reported.
+	Phase string `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
+	// done and total are as in StandbyProgress.
+	Done  int64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	Total int64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	// lag_ms is the time since the standby was last known to be current, on the leader's clock. It is
+	// -1 if unknown.
+	LagMs int64 `protobuf:"varint,4,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
+	// error is the last failure since the standby was current.
+	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	// snapshots counts the snapshots of the source that the leader's process has downloaded.
+	Snapshots int64 `protobuf:"varint,6,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	// The remaining fields come from the cluster state. revision is the newest readable revision.
+	SourceClusterId uint64 `protobuf:"varint,7,opt,name=source_cluster_id,json=sourceClusterId,proto3" json:"source_cluster_id,omitempty"`
+	Revision        int64  `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
+	// restorable_from_ms is the earliest time that the history can resolve, or 0 if there is none.
+	RestorableFromMs int64              `protobuf:"varint,9,opt,name=restorable_from_ms,json=restorableFromMs,proto3" json:"restorable_from_ms,omitempty"`
+	Gaps             []*StandbyGap      `protobuf:"bytes,10,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	Comparison       *StandbyComparison `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	// first_copy is set until the standby has been current once.
+	FirstCopy     bool `protobuf:"varint,12,opt,name=first_copy,json=firstCopy,proto3" json:"first_copy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyReport) Reset() {
+	*x = StandbyReport{}
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyReport) ProtoMessage() {}
+
+func (x *StandbyReport) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyReport.ProtoReflect.Descriptor instead.
+func (*StandbyReport) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *StandbyReport) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *StandbyReport) GetDone() int64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetTotal() int64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetLagMs() int64 {
+	if x != nil {
+		return x.LagMs
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *StandbyReport) GetSnapshots() int64 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetSourceClusterId() uint64 {
+	if x != nil {
+		return x.SourceClusterId
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetRestorableFromMs() int64 {
+	if x != nil {
+		return x.RestorableFromMs
+	}
+	return 0
+}
+
+func (x *StandbyReport) GetGaps() []*StandbyGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *StandbyReport) GetComparison() *StandbyComparison {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
+func (x *StandbyReport) GetFirstCopy() bool {
+	if x != nil {
+		return x.FirstCopy
+	}
+	return false
+}
+
 // StandbyRestore identifies the contents of a backup that is restored into a running cluster.
 type StandbyRestore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -197,7 +597,7 @@ type StandbyRestore struct {
 
 func (x *StandbyRestore) Reset() {
 	*x = StandbyRestore{}
-	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -209,7 +609,7 @@ func (x *StandbyRestore) String() string {
 func (*StandbyRestore) ProtoMessage() {}
 
 func (x *StandbyRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -222,7 +622,7 @@ func (x *StandbyRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRestore.ProtoReflect.Descriptor instead.
 func (*StandbyRestore) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{1}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StandbyRestore) GetTimeline() string {
@@ -277,7 +677,7 @@ type RestoreOptions struct {
 
 func (x *RestoreOptions) Reset() {
 	*x = RestoreOptions{}
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -289,7 +689,7 @@ func (x *RestoreOptions) String() string {
 func (*RestoreOptions) ProtoMessage() {}
 
 func (x *RestoreOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -302,7 +702,7 @@ func (x *RestoreOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreOptions.ProtoReflect.Descriptor instead.
 func (*RestoreOptions) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RestoreOptions) GetBump() int64 {
@@ -341,7 +741,7 @@ type StandbyFences struct {
 
 func (x *StandbyFences) Reset() {
 	*x = StandbyFences{}
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +753,7 @@ func (x *StandbyFences) String() string {
 func (*StandbyFences) ProtoMessage() {}
 
 func (x *StandbyFences) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +766,7 @@ func (x *StandbyFences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFences.ProtoReflect.Descriptor instead.
 func (*StandbyFences) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StandbyFences) GetClaims() []uint64 {
@@ -404,7 +804,7 @@ type StandbyProgress struct {
 
 func (x *StandbyProgress) Reset() {
 	*x = StandbyProgress{}
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -416,7 +816,7 @@ func (x *StandbyProgress) String() string {
 func (*StandbyProgress) ProtoMessage() {}
 
 func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -429,7 +829,7 @@ func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyProgress.ProtoReflect.Descriptor instead.
 func (*StandbyProgress) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StandbyProgress) GetFeeder() string {
@@ -491,7 +891,7 @@ type StandbyComparison struct {
 
 func (x *StandbyComparison) Reset() {
 	*x = StandbyComparison{}
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -503,7 +903,7 @@ func (x *StandbyComparison) String() string {
 func (*StandbyComparison) ProtoMessage() {}
 
 func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -516,7 +916,7 @@ func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyComparison.ProtoReflect.Descriptor instead.
 func (*StandbyComparison) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StandbyComparison) GetKeys() int64 {
@@ -574,7 +974,7 @@ type StandbyOrigin struct {
 
 func (x *StandbyOrigin) Reset() {
 	*x = StandbyOrigin{}
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +986,7 @@ func (x *StandbyOrigin) String() string {
 func (*StandbyOrigin) ProtoMessage() {}
 
 func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +999,7 @@ func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOrigin.ProtoReflect.Descriptor instead.
 func (*StandbyOrigin) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StandbyOrigin) GetSource() uint64 {
@@ -667,6 +1067,7 @@ type StandbyCommand struct {
 	//	*StandbyCommand_Comparison
 	//	*StandbyCommand_KeepUsers
 	//	*StandbyCommand_Finish
+	//	*StandbyCommand_Gap
 	//	*StandbyCommand_Rollback
 	Step          isStandbyCommand_Step `protobuf_oneof:"step"`
 	unknownFields protoimpl.UnknownFields
@@ -675,7 +1076,7 @@ type StandbyCommand struct {
 
 func (x *StandbyCommand) Reset() {
 	*x = StandbyCommand{}
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +1088,7 @@ func (x *StandbyCommand) String() string {
 func (*StandbyCommand) ProtoMessage() {}
 
 func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +1101,7 @@ func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCommand.ProtoReflect.Descriptor instead.
 func (*StandbyCommand) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StandbyCommand) GetSession() uint64 {
@@ -798,6 +1199,15 @@ func (x *StandbyCommand) GetFinish() *StandbyFinish {
 	return nil
 }
 
+func (x *StandbyCommand) GetGap() *StandbyGap {
+	if x != nil {
+		if x, ok := x.Step.(*StandbyCommand_Gap); ok {
+			return x.Gap
+		}
+	}
+	return nil
+}
+
 func (x *StandbyCommand) GetRollback() *RollbackReport {
 	if x != nil {
 		if x, ok := x.Step.(*StandbyCommand_Rollback); ok {
@@ -852,6 +1262,11 @@ type StandbyCommand_Finish struct {
 	Finish *StandbyFinish `protobuf:"bytes,10,opt,name=finish,proto3,oneof"`
 }
 
+type StandbyCommand_Gap struct {
+	// gap ends the current gap if until_ms is set, and otherwise begins one. Since level 11.
+	Gap *StandbyGap `protobuf:"bytes,11,opt,name=gap,proto3,oneof"`
+}
+
 type StandbyCommand_Rollback struct {
 	// rollback replaces PlacementState.rollback, or removes it if it names no etcd. It needs no
 	// standby. Since level 11.
@@ -876,6 +1291,8 @@ func (*StandbyCommand_KeepUsers) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Finish) isStandbyCommand_Step() {}
 
+func (*StandbyCommand_Gap) isStandbyCommand_Step() {}
+
 func (*StandbyCommand_Rollback) isStandbyCommand_Step() {}
 
 // RollbackReport is the latest report of the process that keeps an etcd in sync for a rollback. It
@@ -897,7 +1314,7 @@ type RollbackReport struct {
 
 func (x *RollbackReport) Reset() {
 	*x = RollbackReport{}
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +1326,7 @@ func (x *RollbackReport) String() string {
 func (*RollbackReport) ProtoMessage() {}
 
 func (x *RollbackReport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +1339,7 @@ func (x *RollbackReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackReport.ProtoReflect.Descriptor instead.
 func (*RollbackReport) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RollbackReport) GetEtcd() string {
@@ -983,13 +1400,17 @@ type StandbyFollow struct {
 	Restore *StandbyRestore `protobuf:"bytes,9,opt,name=restore,proto3" json:"restore,omitempty"`
 	// restore_options is used only with restore. Since level 8.
 	RestoreOptions *RestoreOptions `protobuf:"bytes,10,opt,name=restore_options,json=restoreOptions,proto3" json:"restore_options,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// follower is set only by members. The request then fails unless the current session is replaces,
+	// which is 0 for a cluster that is not a standby. Since level 11.
+	Follower      *StandbyFollower `protobuf:"bytes,11,opt,name=follower,proto3" json:"follower,omitempty"`
+	Replaces      uint64           `protobuf:"varint,12,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyFollow) Reset() {
 	*x = StandbyFollow{}
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1422,7 @@ func (x *StandbyFollow) String() string {
 func (*StandbyFollow) ProtoMessage() {}
 
 func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1435,7 @@ func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFollow.ProtoReflect.Descriptor instead.
 func (*StandbyFollow) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StandbyFollow) GetSource() uint64 {
@@ -1087,6 +1508,20 @@ func (x *StandbyFollow) GetRestoreOptions() *RestoreOptions {
 	return nil
 }
 
+func (x *StandbyFollow) GetFollower() *StandbyFollower {
+	if x != nil {
+		return x.Follower
+	}
+	return nil
+}
+
+func (x *StandbyFollow) GetReplaces() uint64 {
+	if x != nil {
+		return x.Replaces
+	}
+	return 0
+}
+
 // StandbyFinish completes a restore, and opens the cluster to clients.
 type StandbyFinish struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1101,7 +1536,7 @@ type StandbyFinish struct {
 
 func (x *StandbyFinish) Reset() {
 	*x = StandbyFinish{}
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1548,7 @@ func (x *StandbyFinish) String() string {
 func (*StandbyFinish) ProtoMessage() {}
 
 func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1561,7 @@ func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFinish.ProtoReflect.Descriptor instead.
 func (*StandbyFinish) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StandbyFinish) GetUsers() *AuthState {
@@ -1160,7 +1595,7 @@ type StandbyCopy struct {
 
 func (x *StandbyCopy) Reset() {
 	*x = StandbyCopy{}
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1607,7 @@ func (x *StandbyCopy) String() string {
 func (*StandbyCopy) ProtoMessage() {}
 
 func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1620,7 @@ func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopy.ProtoReflect.Descriptor instead.
 func (*StandbyCopy) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StandbyCopy) GetExact() int64 {
@@ -1198,16 +1633,18 @@ func (x *StandbyCopy) GetExact() int64 {
 // StandbyAdvance records that every shard has the source's changes after one revision, up to and
 // including another.
 type StandbyAdvance struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	From          int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
-	To            int64                  `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	From  int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To    int64                  `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	// at_ms is the time of arrival. It is set only for a standby with a follower. Since level 11.
+	AtMs          int64 `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyAdvance) Reset() {
 	*x = StandbyAdvance{}
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1656,7 @@ func (x *StandbyAdvance) String() string {
 func (*StandbyAdvance) ProtoMessage() {}
 
 func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1669,7 @@ func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyAdvance.ProtoReflect.Descriptor instead.
 func (*StandbyAdvance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StandbyAdvance) GetFrom() int64 {
@@ -1249,6 +1686,13 @@ func (x *StandbyAdvance) GetTo() int64 {
 	return 0
 }
 
+func (x *StandbyAdvance) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
 // StandbyOpen turns a standby that has reached a revision into an ordinary cluster.
 type StandbyOpen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1260,7 +1704,7 @@ type StandbyOpen struct {
 
 func (x *StandbyOpen) Reset() {
 	*x = StandbyOpen{}
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1272,7 +1716,7 @@ func (x *StandbyOpen) String() string {
 func (*StandbyOpen) ProtoMessage() {}
 
 func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1285,7 +1729,7 @@ func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpen.ProtoReflect.Descriptor instead.
 func (*StandbyOpen) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StandbyOpen) GetRevision() int64 {
@@ -1322,7 +1766,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1778,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1791,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HistoryEvent) GetRevision() int64 {
@@ -1428,7 +1872,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1884,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1897,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HistoryRequest) GetShard() uint64 {
@@ -1516,7 +1960,7 @@ type HistoryHash struct {
 
 func (x *HistoryHash) Reset() {
 	*x = HistoryHash{}
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1972,7 @@ func (x *HistoryHash) String() string {
 func (*HistoryHash) ProtoMessage() {}
 
 func (x *HistoryHash) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1985,7 @@ func (x *HistoryHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHash.ProtoReflect.Descriptor instead.
 func (*HistoryHash) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *HistoryHash) GetFrom() int64 {
@@ -1576,7 +2020,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +2032,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +2045,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *HistoryAnswer) GetFailure() []byte {
@@ -1639,6 +2083,123 @@ func (x *HistoryAnswer) GetHash() uint32 {
 	return 0
 }
 
+type StandbyStartRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// source is unset to keep the standby's source.
+	Source        *StandbySource `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyStartRequest) Reset() {
+	*x = StandbyStartRequest{}
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyStartRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyStartRequest) ProtoMessage() {}
+
+func (x *StandbyStartRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyStartRequest.ProtoReflect.Descriptor instead.
+func (*StandbyStartRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *StandbyStartRequest) GetSource() *StandbySource {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+type StandbyStopRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyStopRequest) Reset() {
+	*x = StandbyStopRequest{}
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyStopRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyStopRequest) ProtoMessage() {}
+
+func (x *StandbyStopRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyStopRequest.ProtoReflect.Descriptor instead.
+func (*StandbyStopRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
+}
+
+type StandbyVerifyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyVerifyRequest) Reset() {
+	*x = StandbyVerifyRequest{}
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyVerifyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyVerifyRequest) ProtoMessage() {}
+
+func (x *StandbyVerifyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyVerifyRequest.ProtoReflect.Descriptor instead.
+func (*StandbyVerifyRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
+}
+
 type StandbyStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1647,7 +2208,7 @@ type StandbyStatusRequest struct {
 
 func (x *StandbyStatusRequest) Reset() {
 	*x = StandbyStatusRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1659,7 +2220,7 @@ func (x *StandbyStatusRequest) String() string {
 func (*StandbyStatusRequest) ProtoMessage() {}
 
 func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1672,7 +2233,7 @@ func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatusRequest.ProtoReflect.Descriptor instead.
 func (*StandbyStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
 }
 
 // StandbyStatus is the state and progress of a standby.
@@ -1703,7 +2264,7 @@ type StandbyStatus struct {
 
 func (x *StandbyStatus) Reset() {
 	*x = StandbyStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +2276,7 @@ func (x *StandbyStatus) String() string {
 func (*StandbyStatus) ProtoMessage() {}
 
 func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +2289,7 @@ func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
 func (*StandbyStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StandbyStatus) GetStandby() *Standby {
@@ -1812,7 +2373,7 @@ type MigrationCapabilities struct {
 
 func (x *MigrationCapabilities) Reset() {
 	*x = MigrationCapabilities{}
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +2385,7 @@ func (x *MigrationCapabilities) String() string {
 func (*MigrationCapabilities) ProtoMessage() {}
 
 func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +2398,7 @@ func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationCapabilities.ProtoReflect.Descriptor instead.
 func (*MigrationCapabilities) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MigrationCapabilities) GetStopsRenewals() bool {
@@ -1881,7 +2442,7 @@ type StandbyTellRequest struct {
 
 func (x *StandbyTellRequest) Reset() {
 	*x = StandbyTellRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +2454,7 @@ func (x *StandbyTellRequest) String() string {
 func (*StandbyTellRequest) ProtoMessage() {}
 
 func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +2467,7 @@ func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTellRequest.ProtoReflect.Descriptor instead.
 func (*StandbyTellRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StandbyTellRequest) GetSession() uint64 {
@@ -1947,7 +2508,7 @@ type StandbyCopyRequest struct {
 
 func (x *StandbyCopyRequest) Reset() {
 	*x = StandbyCopyRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2520,7 @@ func (x *StandbyCopyRequest) String() string {
 func (*StandbyCopyRequest) ProtoMessage() {}
 
 func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1972,7 +2533,7 @@ func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopyRequest.ProtoReflect.Descriptor instead.
 func (*StandbyCopyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StandbyCopyRequest) GetSession() uint64 {
@@ -2011,7 +2572,7 @@ type StandbyWrite struct {
 
 func (x *StandbyWrite) Reset() {
 	*x = StandbyWrite{}
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2023,7 +2584,7 @@ func (x *StandbyWrite) String() string {
 func (*StandbyWrite) ProtoMessage() {}
 
 func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2036,7 +2597,7 @@ func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWrite.ProtoReflect.Descriptor instead.
 func (*StandbyWrite) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StandbyWrite) GetSession() uint64 {
@@ -2092,7 +2653,7 @@ type StandbyLease struct {
 
 func (x *StandbyLease) Reset() {
 	*x = StandbyLease{}
-	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2665,7 @@ func (x *StandbyLease) String() string {
 func (*StandbyLease) ProtoMessage() {}
 
 func (x *StandbyLease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2678,7 @@ func (x *StandbyLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyLease.ProtoReflect.Descriptor instead.
 func (*StandbyLease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StandbyLease) GetId() int64 {
@@ -2148,7 +2709,7 @@ type StandbyUsersRequest struct {
 
 func (x *StandbyUsersRequest) Reset() {
 	*x = StandbyUsersRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[25]
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2721,7 @@ func (x *StandbyUsersRequest) String() string {
 func (*StandbyUsersRequest) ProtoMessage() {}
 
 func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[25]
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2734,7 @@ func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyUsersRequest.ProtoReflect.Descriptor instead.
 func (*StandbyUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StandbyUsersRequest) GetSession() uint64 {
@@ -2201,14 +2762,16 @@ type StandbyKeysRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	// after is the last key of the previous page, or empty for the first page.
-	After         []byte `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	After []byte `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	// sums asks for a checksum of each key with its value and metadata.
+	Sums          bool `protobuf:"varint,3,opt,name=sums,proto3" json:"sums,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyKeysRequest) Reset() {
 	*x = StandbyKeysRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[26]
+	mi := &file_kvdpb_standby_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2783,7 @@ func (x *StandbyKeysRequest) String() string {
 func (*StandbyKeysRequest) ProtoMessage() {}
 
 func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[26]
+	mi := &file_kvdpb_standby_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2796,7 @@ func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysRequest.ProtoReflect.Descriptor instead.
 func (*StandbyKeysRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StandbyKeysRequest) GetSession() uint64 {
@@ -2250,17 +2813,26 @@ func (x *StandbyKeysRequest) GetAfter() []byte {
 	return nil
 }
 
+func (x *StandbyKeysRequest) GetSums() bool {
+	if x != nil {
+		return x.Sums
+	}
+	return false
+}
+
 type StandbyKeysResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keys          [][]byte               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Keys  [][]byte               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	More  bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	// sums has one element for each key, if the request asked for it. Older releases omit it.
+	Sums          []uint64 `protobuf:"fixed64,3,rep,packed,name=sums,proto3" json:"sums,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyKeysResponse) Reset() {
 	*x = StandbyKeysResponse{}
-	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	mi := &file_kvdpb_standby_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2844,7 @@ func (x *StandbyKeysResponse) String() string {
 func (*StandbyKeysResponse) ProtoMessage() {}
 
 func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	mi := &file_kvdpb_standby_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2857,7 @@ func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysResponse.ProtoReflect.Descriptor instead.
 func (*StandbyKeysResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StandbyKeysResponse) GetKeys() [][]byte {
@@ -2302,6 +2874,13 @@ func (x *StandbyKeysResponse) GetMore() bool {
 	return false
 }
 
+func (x *StandbyKeysResponse) GetSums() []uint64 {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
+}
+
 type StandbyOpenRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -2313,7 +2892,7 @@ type StandbyOpenRequest struct {
 
 func (x *StandbyOpenRequest) Reset() {
 	*x = StandbyOpenRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	mi := &file_kvdpb_standby_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2904,7 @@ func (x *StandbyOpenRequest) String() string {
 func (*StandbyOpenRequest) ProtoMessage() {}
 
 func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	mi := &file_kvdpb_standby_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2917,7 @@ func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpenRequest.ProtoReflect.Descriptor instead.
 func (*StandbyOpenRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StandbyOpenRequest) GetSession() uint64 {
@@ -2371,7 +2950,7 @@ type RestoreBeginRequest struct {
 
 func (x *RestoreBeginRequest) Reset() {
 	*x = RestoreBeginRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	mi := &file_kvdpb_standby_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2962,7 @@ func (x *RestoreBeginRequest) String() string {
 func (*RestoreBeginRequest) ProtoMessage() {}
 
 func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	mi := &file_kvdpb_standby_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2975,7 @@ func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBeginRequest.ProtoReflect.Descriptor instead.
 func (*RestoreBeginRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RestoreBeginRequest) GetSource() uint64 {
@@ -2446,7 +3025,7 @@ type RestoreRange struct {
 
 func (x *RestoreRange) Reset() {
 	*x = RestoreRange{}
-	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	mi := &file_kvdpb_standby_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2458,7 +3037,7 @@ func (x *RestoreRange) String() string {
 func (*RestoreRange) ProtoMessage() {}
 
 func (x *RestoreRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	mi := &file_kvdpb_standby_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2471,7 +3050,7 @@ func (x *RestoreRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRange.ProtoReflect.Descriptor instead.
 func (*RestoreRange) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RestoreRange) GetStart() []byte {
@@ -2503,7 +3082,7 @@ type RestoreBatch struct {
 
 func (x *RestoreBatch) Reset() {
 	*x = RestoreBatch{}
-	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	mi := &file_kvdpb_standby_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +3094,7 @@ func (x *RestoreBatch) String() string {
 func (*RestoreBatch) ProtoMessage() {}
 
 func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	mi := &file_kvdpb_standby_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +3107,7 @@ func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBatch.ProtoReflect.Descriptor instead.
 func (*RestoreBatch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RestoreBatch) GetSession() uint64 {
@@ -2570,7 +3149,7 @@ type RestoreInspectRequest struct {
 
 func (x *RestoreInspectRequest) Reset() {
 	*x = RestoreInspectRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	mi := &file_kvdpb_standby_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +3161,7 @@ func (x *RestoreInspectRequest) String() string {
 func (*RestoreInspectRequest) ProtoMessage() {}
 
 func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	mi := &file_kvdpb_standby_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +3174,7 @@ func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreInspectRequest.ProtoReflect.Descriptor instead.
 func (*RestoreInspectRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RestoreInspectRequest) GetSession() uint64 {
@@ -2631,7 +3210,7 @@ type RestoreRangeStatus struct {
 
 func (x *RestoreRangeStatus) Reset() {
 	*x = RestoreRangeStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[33]
+	mi := &file_kvdpb_standby_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +3222,7 @@ func (x *RestoreRangeStatus) String() string {
 func (*RestoreRangeStatus) ProtoMessage() {}
 
 func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[33]
+	mi := &file_kvdpb_standby_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +3235,7 @@ func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRangeStatus.ProtoReflect.Descriptor instead.
 func (*RestoreRangeStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{33}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RestoreRangeStatus) GetReached() int64 {
@@ -2686,7 +3265,7 @@ type RestoreFinishRequest struct {
 
 func (x *RestoreFinishRequest) Reset() {
 	*x = RestoreFinishRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[34]
+	mi := &file_kvdpb_standby_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2698,7 +3277,7 @@ func (x *RestoreFinishRequest) String() string {
 func (*RestoreFinishRequest) ProtoMessage() {}
 
 func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[34]
+	mi := &file_kvdpb_standby_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2711,7 +3290,7 @@ func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFinishRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFinishRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{34}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RestoreFinishRequest) GetSession() uint64 {
@@ -2739,7 +3318,7 @@ var File_kvdpb_standby_proto protoreflect.FileDescriptor
 
 const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
-	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\xf5\x03\n" +
+	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\x87\x05\n" +
 	"\aStandby\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2758,7 +3337,46 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	" \x01(\bR\bownUsers\x12,\n" +
 	"\x12began_without_auth\x18\v \x01(\bR\x10beganWithoutAuth\x12/\n" +
 	"\arestore\x18\f \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12>\n" +
-	"\x0frestore_options\x18\r \x01(\v2\x15.kvdpb.RestoreOptionsR\x0erestoreOptions\"\x9f\x01\n" +
+	"\x0frestore_options\x18\r \x01(\v2\x15.kvdpb.RestoreOptionsR\x0erestoreOptions\x122\n" +
+	"\bfollower\x18\x0e \x01(\v2\x16.kvdpb.StandbyFollowerR\bfollower\x12%\n" +
+	"\x04gaps\x18\x0f \x03(\v2\x11.kvdpb.StandbyGapR\x04gaps\x12\x16\n" +
+	"\x06copied\x18\x10 \x01(\x03R\x06copied\x12\x1d\n" +
+	"\n" +
+	"arrived_ms\x18\x11 \x01(\x03R\tarrivedMs\"\x93\x01\n" +
+	"\x0fStandbyFollower\x12,\n" +
+	"\x06source\x18\x01 \x01(\v2\x14.kvdpb.StandbySourceR\x06source\x12\x16\n" +
+	"\x06feeder\x18\x02 \x01(\x04R\x06feeder\x12\x18\n" +
+	"\astopped\x18\x03 \x01(\bR\astopped\x12 \n" +
+	"\vincarnation\x18\x04 \x01(\x06R\vincarnation\"G\n" +
+	"\rStandbySource\x12\x18\n" +
+	"\acontext\x18\x01 \x01(\tR\acontext\x12\x1c\n" +
+	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xa8\x01\n" +
+	"\n" +
+	"StandbyGap\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\x03R\x05after\x12\x17\n" +
+	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x14\n" +
+	"\x05until\x18\x03 \x01(\x03R\x05until\x12\x19\n" +
+	"\buntil_ms\x18\x04 \x01(\x03R\auntilMs\x12\x1d\n" +
+	"\n" +
+	"first_lost\x18\x05 \x01(\x03R\tfirstLost\x12\x1b\n" +
+	"\tlast_lost\x18\x06 \x01(\x03R\blastLost\"\x90\x03\n" +
+	"\rStandbyReport\x12\x14\n" +
+	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x03R\x04done\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\x03R\x05total\x12\x15\n" +
+	"\x06lag_ms\x18\x04 \x01(\x03R\x05lagMs\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1c\n" +
+	"\tsnapshots\x18\x06 \x01(\x03R\tsnapshots\x12*\n" +
+	"\x11source_cluster_id\x18\a \x01(\x04R\x0fsourceClusterId\x12\x1a\n" +
+	"\brevision\x18\b \x01(\x03R\brevision\x12,\n" +
+	"\x12restorable_from_ms\x18\t \x01(\x03R\x10restorableFromMs\x12%\n" +
+	"\x04gaps\x18\n" +
+	" \x03(\v2\x11.kvdpb.StandbyGapR\x04gaps\x128\n" +
+	"\n" +
+	"comparison\x18\v \x01(\v2\x18.kvdpb.StandbyComparisonR\n" +
+	"comparison\x12\x1d\n" +
+	"\n" +
+	"first_copy\x18\f \x01(\bR\tfirstCopy\"\x9f\x01\n" +
 	"\x0eStandbyRestore\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\tR\btimeline\x12#\n" +
 	"\rbase_revision\x18\x02 \x01(\x03R\fbaseRevision\x12\x1c\n" +
@@ -2795,7 +3413,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\x12,\n" +
 	"\x06fences\x18\x05 \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\x12/\n" +
 	"\arestore\x18\x06 \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12\x12\n" +
-	"\x04bump\x18\a \x01(\x03R\x04bump\"\x8b\x04\n" +
+	"\x04bump\x18\a \x01(\x03R\x04bump\"\xb2\x04\n" +
 	"\x0eStandbyCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12.\n" +
 	"\x06follow\x18\x02 \x01(\v2\x14.kvdpb.StandbyFollowH\x00R\x06follow\x12(\n" +
@@ -2810,7 +3428,8 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
 	"keep_users\x18\t \x01(\bH\x00R\tkeepUsers\x12.\n" +
 	"\x06finish\x18\n" +
-	" \x01(\v2\x14.kvdpb.StandbyFinishH\x00R\x06finish\x123\n" +
+	" \x01(\v2\x14.kvdpb.StandbyFinishH\x00R\x06finish\x12%\n" +
+	"\x03gap\x18\v \x01(\v2\x11.kvdpb.StandbyGapH\x00R\x03gap\x123\n" +
 	"\brollback\x18\x1e \x01(\v2\x15.kvdpb.RollbackReportH\x00R\brollbackB\x06\n" +
 	"\x04step\"\x81\x01\n" +
 	"\x0eRollbackReport\x12\x12\n" +
@@ -2818,7 +3437,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x12\n" +
 	"\x04lost\x18\x04 \x01(\bR\x04lost\x12\x13\n" +
-	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\xcc\x02\n" +
+	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\x9c\x03\n" +
 	"\rStandbyFollow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -2830,16 +3449,19 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x06lifted\x18\b \x01(\bR\x06lifted\x12/\n" +
 	"\arestore\x18\t \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12>\n" +
 	"\x0frestore_options\x18\n" +
-	" \x01(\v2\x15.kvdpb.RestoreOptionsR\x0erestoreOptions\"`\n" +
+	" \x01(\v2\x15.kvdpb.RestoreOptionsR\x0erestoreOptions\x122\n" +
+	"\bfollower\x18\v \x01(\v2\x16.kvdpb.StandbyFollowerR\bfollower\x12\x1a\n" +
+	"\breplaces\x18\f \x01(\x04R\breplaces\"`\n" +
 	"\rStandbyFinish\x12&\n" +
 	"\x05users\x18\x01 \x01(\v2\x10.kvdpb.AuthStateR\x05users\x12\x12\n" +
 	"\x04bump\x18\x02 \x01(\x03R\x04bump\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\"#\n" +
 	"\vStandbyCopy\x12\x14\n" +
-	"\x05exact\x18\x01 \x01(\x03R\x05exact\"4\n" +
+	"\x05exact\x18\x01 \x01(\x03R\x05exact\"I\n" +
 	"\x0eStandbyAdvance\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\x03R\x02to\">\n" +
+	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x13\n" +
+	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\">\n" +
 	"\vStandbyOpen\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\"\xc6\x01\n" +
@@ -2868,7 +3490,11 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x12\n" +
-	"\x04hash\x18\x05 \x01(\aR\x04hash\"\x16\n" +
+	"\x04hash\x18\x05 \x01(\aR\x04hash\"C\n" +
+	"\x13StandbyStartRequest\x12,\n" +
+	"\x06source\x18\x01 \x01(\v2\x14.kvdpb.StandbySourceR\x06source\"\x14\n" +
+	"\x12StandbyStopRequest\"\x16\n" +
+	"\x14StandbyVerifyRequest\"\x16\n" +
 	"\x14StandbyStatusRequest\"\xfb\x02\n" +
 	"\rStandbyStatus\x12(\n" +
 	"\astandby\x18\x01 \x01(\v2\x0e.kvdpb.StandbyR\astandby\x12\x18\n" +
@@ -2909,13 +3535,15 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x13StandbyUsersRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12&\n" +
 	"\x05users\x18\x02 \x01(\v2\x10.kvdpb.AuthStateR\x05users\x12\x1b\n" +
-	"\tkeep_auth\x18\x03 \x01(\bR\bkeepAuth\"D\n" +
+	"\tkeep_auth\x18\x03 \x01(\bR\bkeepAuth\"X\n" +
 	"\x12StandbyKeysRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\fR\x05after\"=\n" +
+	"\x05after\x18\x02 \x01(\fR\x05after\x12\x12\n" +
+	"\x04sums\x18\x03 \x01(\bR\x04sums\"Q\n" +
 	"\x13StandbyKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"J\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12\x12\n" +
+	"\x04sums\x18\x03 \x03(\x06R\x04sums\"J\n" +
 	"\x12StandbyOpenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\"\xbc\x01\n" +
@@ -2947,7 +3575,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\tHistories\x124\n" +
 	"\x05Write\x12\x15.kvdpb.HistoryRequest\x1a\x14.kvdpb.HistoryAnswer2H\n" +
 	"\x0eLargeHistories\x126\n" +
-	"\x05Write\x12\x15.kvdpb.HistoryRequest\x1a\x14.kvdpb.HistoryAnswer(\x012\xde\x03\n" +
+	"\x05Write\x12\x15.kvdpb.HistoryRequest\x1a\x14.kvdpb.HistoryAnswer(\x012\x93\x05\n" +
 	"\fStandbyAdmin\x124\n" +
 	"\x06Follow\x12\x14.kvdpb.StandbyFollow\x1a\x14.kvdpb.StandbyStatus\x127\n" +
 	"\x04Copy\x12\x19.kvdpb.StandbyCopyRequest\x1a\x14.kvdpb.StandbyStatus\x126\n" +
@@ -2956,7 +3584,10 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x04Keys\x12\x19.kvdpb.StandbyKeysRequest\x1a\x1a.kvdpb.StandbyKeysResponse\x127\n" +
 	"\x04Open\x12\x19.kvdpb.StandbyOpenRequest\x1a\x14.kvdpb.StandbyStatus\x127\n" +
 	"\x04Tell\x12\x19.kvdpb.StandbyTellRequest\x1a\x14.kvdpb.StandbyStatus\x12;\n" +
-	"\x06Status\x12\x1b.kvdpb.StandbyStatusRequest\x1a\x14.kvdpb.StandbyStatus2\x86\x02\n" +
+	"\x06Status\x12\x1b.kvdpb.StandbyStatusRequest\x1a\x14.kvdpb.StandbyStatus\x129\n" +
+	"\x05Start\x12\x1a.kvdpb.StandbyStartRequest\x1a\x14.kvdpb.StandbyStatus\x127\n" +
+	"\x04Stop\x12\x19.kvdpb.StandbyStopRequest\x1a\x14.kvdpb.StandbyStatus\x12?\n" +
+	"\x06Verify\x12\x1b.kvdpb.StandbyVerifyRequest\x1a\x18.kvdpb.StandbyComparison2\x86\x02\n" +
 	"\fRestoreAdmin\x129\n" +
 	"\x05Begin\x12\x1a.kvdpb.RestoreBeginRequest\x1a\x14.kvdpb.StandbyStatus\x12:\n" +
 	"\x06Import\x12\x13.kvdpb.RestoreBatch\x1a\x19.kvdpb.RestoreRangeStatus(\x01\x12B\n" +
@@ -2975,121 +3606,142 @@ func file_kvdpb_standby_proto_rawDescGZIP() []byte {
 	return file_kvdpb_standby_proto_rawDescData
 }
 
-var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_kvdpb_standby_proto_goTypes = []any{
 	(*Standby)(nil),               // 0: kvdpb.Standby
-	(*StandbyRestore)(nil),        // 1: kvdpb.StandbyRestore
-	(*RestoreOptions)(nil),        // 2: kvdpb.RestoreOptions
-	(*StandbyFences)(nil),         // 3: kvdpb.StandbyFences
-	(*StandbyProgress)(nil),       // 4: kvdpb.StandbyProgress
-	(*StandbyComparison)(nil),     // 5: kvdpb.StandbyComparison
-	(*StandbyOrigin)(nil),         // 6: kvdpb.StandbyOrigin
-	(*StandbyCommand)(nil),        // 7: kvdpb.StandbyCommand
-	(*RollbackReport)(nil),        // 8: kvdpb.RollbackReport
-	(*StandbyFollow)(nil),         // 9: kvdpb.StandbyFollow
-	(*StandbyFinish)(nil),         // 10: kvdpb.StandbyFinish
-	(*StandbyCopy)(nil),           // 11: kvdpb.StandbyCopy
-	(*StandbyAdvance)(nil),        // 12: kvdpb.StandbyAdvance
-	(*StandbyOpen)(nil),           // 13: kvdpb.StandbyOpen
-	(*HistoryEvent)(nil),          // 14: kvdpb.HistoryEvent
-	(*HistoryRequest)(nil),        // 15: kvdpb.HistoryRequest
-	(*HistoryHash)(nil),           // 16: kvdpb.HistoryHash
-	(*HistoryAnswer)(nil),         // 17: kvdpb.HistoryAnswer
-	(*StandbyStatusRequest)(nil),  // 18: kvdpb.StandbyStatusRequest
-	(*StandbyStatus)(nil),         // 19: kvdpb.StandbyStatus
-	(*MigrationCapabilities)(nil), // 20: kvdpb.MigrationCapabilities
-	(*StandbyTellRequest)(nil),    // 21: kvdpb.StandbyTellRequest
-	(*StandbyCopyRequest)(nil),    // 22: kvdpb.StandbyCopyRequest
-	(*StandbyWrite)(nil),          // 23: kvdpb.StandbyWrite
-	(*StandbyLease)(nil),          // 24: kvdpb.StandbyLease
-	(*StandbyUsersRequest)(nil),   // 25: kvdpb.StandbyUsersRequest
-	(*StandbyKeysRequest)(nil),    // 26: kvdpb.StandbyKeysRequest
-	(*StandbyKeysResponse)(nil),   // 27: kvdpb.StandbyKeysResponse
-	(*StandbyOpenRequest)(nil),    // 28: kvdpb.StandbyOpenRequest
-	(*RestoreBeginRequest)(nil),   // 29: kvdpb.RestoreBeginRequest
-	(*RestoreRange)(nil),          // 30: kvdpb.RestoreRange
-	(*RestoreBatch)(nil),          // 31: kvdpb.RestoreBatch
-	(*RestoreInspectRequest)(nil), // 32: kvdpb.RestoreInspectRequest
-	(*RestoreRangeStatus)(nil),    // 33: kvdpb.RestoreRangeStatus
-	(*RestoreFinishRequest)(nil),  // 34: kvdpb.RestoreFinishRequest
-	(*AuthState)(nil),             // 35: kvdpb.AuthState
-	(*TenantLimits)(nil),          // 36: kvdpb.TenantLimits
+	(*StandbyFollower)(nil),       // 1: kvdpb.StandbyFollower
+	(*StandbySource)(nil),         // 2: kvdpb.StandbySource
+	(*StandbyGap)(nil),            // 3: kvdpb.StandbyGap
+	(*StandbyReport)(nil),         // 4: kvdpb.StandbyReport
+	(*StandbyRestore)(nil),        // 5: kvdpb.StandbyRestore
+	(*RestoreOptions)(nil),        // 6: kvdpb.RestoreOptions
+	(*StandbyFences)(nil),         // 7: kvdpb.StandbyFences
+	(*StandbyProgress)(nil),       // 8: kvdpb.StandbyProgress
+	(*StandbyComparison)(nil),     // 9: kvdpb.StandbyComparison
+	(*StandbyOrigin)(nil),         // 10: kvdpb.StandbyOrigin
+	(*StandbyCommand)(nil),        // 11: kvdpb.StandbyCommand
+	(*RollbackReport)(nil),        // 12: kvdpb.RollbackReport
+	(*StandbyFollow)(nil),         // 13: kvdpb.StandbyFollow
+	(*StandbyFinish)(nil),         // 14: kvdpb.StandbyFinish
+	(*StandbyCopy)(nil),           // 15: kvdpb.StandbyCopy
+	(*StandbyAdvance)(nil),        // 16: kvdpb.StandbyAdvance
+	(*StandbyOpen)(nil),           // 17: kvdpb.StandbyOpen
+	(*HistoryEvent)(nil),          // 18: kvdpb.HistoryEvent
+	(*HistoryRequest)(nil),        // 19: kvdpb.HistoryRequest
+	(*HistoryHash)(nil),           // 20: kvdpb.HistoryHash
+	(*HistoryAnswer)(nil),         // 21: kvdpb.HistoryAnswer
+	(*StandbyStartRequest)(nil),   // 22: kvdpb.StandbyStartRequest
+	(*StandbyStopRequest)(nil),    // 23: kvdpb.StandbyStopRequest
+	(*StandbyVerifyRequest)(nil),  // 24: kvdpb.StandbyVerifyRequest
+	(*StandbyStatusRequest)(nil),  // 25: kvdpb.StandbyStatusRequest
+	(*StandbyStatus)(nil),         // 26: kvdpb.StandbyStatus
+	(*MigrationCapabilities)(nil), // 27: kvdpb.MigrationCapabilities
+	(*StandbyTellRequest)(nil),    // 28: kvdpb.StandbyTellRequest
+	(*StandbyCopyRequest)(nil),    // 29: kvdpb.StandbyCopyRequest
+	(*StandbyWrite)(nil),          // 30: kvdpb.StandbyWrite
+	(*StandbyLease)(nil),          // 31: kvdpb.StandbyLease
+	(*StandbyUsersRequest)(nil),   // 32: kvdpb.StandbyUsersRequest
+	(*StandbyKeysRequest)(nil),    // 33: kvdpb.StandbyKeysRequest
+	(*StandbyKeysResponse)(nil),   // 34: kvdpb.StandbyKeysResponse
+	(*StandbyOpenRequest)(nil),    // 35: kvdpb.StandbyOpenRequest
+	(*RestoreBeginRequest)(nil),   // 36: kvdpb.RestoreBeginRequest
+	(*RestoreRange)(nil),          // 37: kvdpb.RestoreRange
+	(*RestoreBatch)(nil),          // 38: kvdpb.RestoreBatch
+	(*RestoreInspectRequest)(nil), // 39: kvdpb.RestoreInspectRequest
+	(*RestoreRangeStatus)(nil),    // 40: kvdpb.RestoreRangeStatus
+	(*RestoreFinishRequest)(nil),  // 41: kvdpb.RestoreFinishRequest
+	(*AuthState)(nil),             // 42: kvdpb.AuthState
+	(*TenantLimits)(nil),          // 43: kvdpb.TenantLimits
 }
 var file_kvdpb_standby_proto_depIdxs = []int32{
-	4,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
-	5,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
-	3,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
-	1,  // 3: kvdpb.Standby.restore:type_name -> kvdpb.StandbyRestore
-	2,  // 4: kvdpb.Standby.restore_options:type_name -> kvdpb.RestoreOptions
-	3,  // 5: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
-	1,  // 6: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
-	9,  // 7: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
-	11, // 8: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
-	12, // 9: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	35, // 10: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
-	13, // 11: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
-	4,  // 12: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
-	5,  // 13: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
-	10, // 14: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
-	8,  // 15: kvdpb.StandbyCommand.rollback:type_name -> kvdpb.RollbackReport
-	1,  // 16: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
-	2,  // 17: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
-	35, // 18: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
-	14, // 19: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
-	16, // 20: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
-	0,  // 21: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
-	6,  // 22: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	20, // 23: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
-	6,  // 24: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
-	8,  // 25: kvdpb.StandbyStatus.rollback:type_name -> kvdpb.RollbackReport
-	36, // 26: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
-	4,  // 27: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	5,  // 28: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	8,  // 29: kvdpb.StandbyTellRequest.rollback:type_name -> kvdpb.RollbackReport
-	14, // 30: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	24, // 31: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	35, // 32: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	1,  // 33: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
-	2,  // 34: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
-	30, // 35: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
-	14, // 36: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
-	24, // 37: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
-	30, // 38: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
-	16, // 39: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
-	35, // 40: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
-	15, // 41: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	15, // 42: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	9,  // 43: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	22, // 44: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	23, // 45: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	25, // 46: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	26, // 47: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	28, // 48: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	21, // 49: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	18, // 50: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	29, // 51: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
-	31, // 52: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
-	32, // 53: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
-	34, // 54: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
-	17, // 55: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	17, // 56: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	19, // 57: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	19, // 58: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	19, // 59: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	19, // 60: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	27, // 61: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	19, // 62: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	19, // 63: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	19, // 64: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	19, // 65: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
-	33, // 66: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
-	33, // 67: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
-	19, // 68: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
-	55, // [55:69] is the sub-list for method output_type
-	41, // [41:55] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	8,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
+	9,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
+	7,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
+	5,  // 3: kvdpb.Standby.restore:type_name -> kvdpb.StandbyRestore
+	6,  // 4: kvdpb.Standby.restore_options:type_name -> kvdpb.RestoreOptions
+	1,  // 5: kvdpb.Standby.follower:type_name -> kvdpb.StandbyFollower
+	3,  // 6: kvdpb.Standby.gaps:type_name -> kvdpb.StandbyGap
+	2,  // 7: kvdpb.StandbyFollower.source:type_name -> kvdpb.StandbySource
+	3,  // 8: kvdpb.StandbyReport.gaps:type_name -> kvdpb.StandbyGap
+	9,  // 9: kvdpb.StandbyReport.comparison:type_name -> kvdpb.StandbyComparison
+	7,  // 10: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
+	5,  // 11: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
+	13, // 12: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
+	15, // 13: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
+	16, // 14: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
+	42, // 15: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	17, // 16: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
+	8,  // 17: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
+	9,  // 18: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
+	14, // 19: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
+	3,  // 20: kvdpb.StandbyCommand.gap:type_name -> kvdpb.StandbyGap
+	12, // 21: kvdpb.StandbyCommand.rollback:type_name -> kvdpb.RollbackReport
+	5,  // 22: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
+	6,  // 23: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
+	1,  // 24: kvdpb.StandbyFollow.follower:type_name -> kvdpb.StandbyFollower
+	42, // 25: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
+	18, // 26: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
+	20, // 27: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
+	2,  // 28: kvdpb.StandbyStartRequest.source:type_name -> kvdpb.StandbySource
+	0,  // 29: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
+	10, // 30: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
+	27, // 31: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	10, // 32: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
+	12, // 33: kvdpb.StandbyStatus.rollback:type_name -> kvdpb.RollbackReport
+	43, // 34: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	8,  // 35: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	9,  // 36: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	12, // 37: kvdpb.StandbyTellRequest.rollback:type_name -> kvdpb.RollbackReport
+	18, // 38: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	31, // 39: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	42, // 40: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	5,  // 41: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
+	6,  // 42: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
+	37, // 43: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
+	18, // 44: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
+	31, // 45: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
+	37, // 46: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
+	20, // 47: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
+	42, // 48: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
+	19, // 49: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	19, // 50: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	13, // 51: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	29, // 52: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	30, // 53: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	32, // 54: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	33, // 55: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	35, // 56: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	28, // 57: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	25, // 58: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	22, // 59: kvdpb.StandbyAdmin.Start:input_type -> kvdpb.StandbyStartRequest
+	23, // 60: kvdpb.StandbyAdmin.Stop:input_type -> kvdpb.StandbyStopRequest
+	24, // 61: kvdpb.StandbyAdmin.Verify:input_type -> kvdpb.StandbyVerifyRequest
+	36, // 62: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
+	38, // 63: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
+	39, // 64: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
+	41, // 65: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
+	21, // 66: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	21, // 67: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	26, // 68: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	26, // 69: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	26, // 70: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	26, // 71: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	34, // 72: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	26, // 73: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	26, // 74: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	26, // 75: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	26, // 76: kvdpb.StandbyAdmin.Start:output_type -> kvdpb.StandbyStatus
+	26, // 77: kvdpb.StandbyAdmin.Stop:output_type -> kvdpb.StandbyStatus
+	9,  // 78: kvdpb.StandbyAdmin.Verify:output_type -> kvdpb.StandbyComparison
+	26, // 79: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
+	40, // 80: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
+	40, // 81: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
+	26, // 82: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
+	66, // [66:83] is the sub-list for method output_type
+	49, // [49:66] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }
@@ -3099,7 +3751,7 @@ func file_kvdpb_standby_proto_init() {
 	}
 	file_kvdpb_auth_proto_init()
 	file_kvdpb_tenant_proto_init()
-	file_kvdpb_standby_proto_msgTypes[7].OneofWrappers = []any{
+	file_kvdpb_standby_proto_msgTypes[11].OneofWrappers = []any{
 		(*StandbyCommand_Follow)(nil),
 		(*StandbyCommand_Copy)(nil),
 		(*StandbyCommand_Advance)(nil),
@@ -3109,6 +3761,7 @@ func file_kvdpb_standby_proto_init() {
 		(*StandbyCommand_Comparison)(nil),
 		(*StandbyCommand_KeepUsers)(nil),
 		(*StandbyCommand_Finish)(nil),
+		(*StandbyCommand_Gap)(nil),
 		(*StandbyCommand_Rollback)(nil),
 	}
 	type x struct{}
@@ -3117,7 +3770,7 @@ func file_kvdpb_standby_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_standby_proto_rawDesc), len(file_kvdpb_standby_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   35,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -240,6 +240,9 @@ const (
 	StandbyAdmin_Open_FullMethodName   = "/kvdpb.StandbyAdmin/Open"
 	StandbyAdmin_Tell_FullMethodName   = "/kvdpb.StandbyAdmin/Tell"
 	StandbyAdmin_Status_FullMethodName = "/kvdpb.StandbyAdmin/Status"
+	StandbyAdmin_Start_FullMethodName  = "/kvdpb.StandbyAdmin/Start"
+	StandbyAdmin_Stop_FullMethodName   = "/kvdpb.StandbyAdmin/Stop"
+	StandbyAdmin_Verify_FullMethodName = "/kvdpb.StandbyAdmin/Verify"
 )
 
 // StandbyAdminClient is the client API for StandbyAdmin service.
@@ -265,6 +268,13 @@ type StandbyAdminClient interface {
 	Tell(ctx context.Context, in *StandbyTellRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
 	// Status returns the state of the standby.
 	Status(ctx context.Context, in *StandbyStatusRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
+	// Start makes the members follow a source themselves, or resumes that. In a tenant, Start, Stop
+	// and Verify require an administrator of the host cluster.
+	Start(ctx context.Context, in *StandbyStartRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
+	// Stop makes the members stop following. The standby keeps its data.
+	Stop(ctx context.Context, in *StandbyStopRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
+	// Verify makes the member compare all keys with the source, and stores the result.
+	Verify(ctx context.Context, in *StandbyVerifyRequest, opts ...grpc.CallOption) (*StandbyComparison, error)
 }
 
 type standbyAdminClient struct {
@@ -358,6 +368,36 @@ func (c *standbyAdminClient) Status(ctx context.Context, in *StandbyStatusReques
 	return out, nil
 }
 
+func (c *standbyAdminClient) Start(ctx context.Context, in *StandbyStartRequest, opts ...grpc.CallOption) (*StandbyStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StandbyStatus)
+	err := c.cc.Invoke(ctx, StandbyAdmin_Start_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *standbyAdminClient) Stop(ctx context.Context, in *StandbyStopRequest, opts ...grpc.CallOption) (*StandbyStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StandbyStatus)
+	err := c.cc.Invoke(ctx, StandbyAdmin_Stop_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *standbyAdminClient) Verify(ctx context.Context, in *StandbyVerifyRequest, opts ...grpc.CallOption) (*StandbyComparison, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StandbyComparison)
+	err := c.cc.Invoke(ctx, StandbyAdmin_Verify_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StandbyAdminServer is the server API for StandbyAdmin service.
 // All implementations must embed UnimplementedStandbyAdminServer
 // for forward compatibility.
@@ -381,6 +421,13 @@ type StandbyAdminServer interface {
 	Tell(context.Context, *StandbyTellRequest) (*StandbyStatus, error)
 	// Status returns the state of the standby.
 	Status(context.Context, *StandbyStatusRequest) (*StandbyStatus, error)
+	// Start makes the members follow a source themselves, or resumes that. In a tenant, Start, Stop
+	// and Verify require an administrator of the host cluster.
+	Start(context.Context, *StandbyStartRequest) (*StandbyStatus, error)
+	// Stop makes the members stop following. The standby keeps its data.
+	Stop(context.Context, *StandbyStopRequest) (*StandbyStatus, error)
+	// Verify makes the member compare all keys with the source, and stores the result.
+	Verify(context.Context, *StandbyVerifyRequest) (*StandbyComparison, error)
 	mustEmbedUnimplementedStandbyAdminServer()
 }
 
@@ -414,6 +461,15 @@ func (UnimplementedStandbyAdminServer) Tell(context.Context, *StandbyTellRequest
 }
 func (UnimplementedStandbyAdminServer) Status(context.Context, *StandbyStatusRequest) (*StandbyStatus, error) {
 	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
+}
+func (UnimplementedStandbyAdminServer) Start(context.Context, *StandbyStartRequest) (*StandbyStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method Start not implemented")
+}
+func (UnimplementedStandbyAdminServer) Stop(context.Context, *StandbyStopRequest) (*StandbyStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method Stop not implemented")
+}
+func (UnimplementedStandbyAdminServer) Verify(context.Context, *StandbyVerifyRequest) (*StandbyComparison, error) {
+	return nil, status.Error(codes.Unimplemented, "method Verify not implemented")
 }
 func (UnimplementedStandbyAdminServer) mustEmbedUnimplementedStandbyAdminServer() {}
 func (UnimplementedStandbyAdminServer) testEmbeddedByValue()                      {}
@@ -569,6 +625,60 @@ func _StandbyAdmin_Status_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StandbyAdmin_Start_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StandbyStartRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StandbyAdminServer).Start(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StandbyAdmin_Start_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StandbyAdminServer).Start(ctx, req.(*StandbyStartRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StandbyAdmin_Stop_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StandbyStopRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StandbyAdminServer).Stop(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StandbyAdmin_Stop_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StandbyAdminServer).Stop(ctx, req.(*StandbyStopRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StandbyAdmin_Verify_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StandbyVerifyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StandbyAdminServer).Verify(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StandbyAdmin_Verify_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StandbyAdminServer).Verify(ctx, req.(*StandbyVerifyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // StandbyAdmin_ServiceDesc is the grpc.ServiceDesc for StandbyAdmin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -603,6 +713,18 @@ var StandbyAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Status",
 			Handler:    _StandbyAdmin_Status_Handler,
+		},
+		{
+			MethodName: "Start",
+			Handler:    _StandbyAdmin_Start_Handler,
+		},
+		{
+			MethodName: "Stop",
+			Handler:    _StandbyAdmin_Stop_Handler,
+		},
+		{
+			MethodName: "Verify",
+			Handler:    _StandbyAdmin_Verify_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -382,7 +382,9 @@ type MemberReport struct {
 	// that it was converted from.
 	KeptEtcdDir string `protobuf:"bytes,140,opt,name=kept_etcd_dir,json=keptEtcdDir,proto3" json:"kept_etcd_dir,omitempty"`
 	// disk_hung means that a write has been blocked for seconds, although the disk is not full.
-	DiskHung      bool `protobuf:"varint,150,opt,name=disk_hung,json=diskHung,proto3" json:"disk_hung,omitempty"`
+	DiskHung bool `protobuf:"varint,150,opt,name=disk_hung,json=diskHung,proto3" json:"disk_hung,omitempty"`
+	// standby is set on the leader of a standby that follows its source itself.
+	Standby       *StandbyReport `protobuf:"bytes,160,opt,name=standby,proto3,oneof" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -597,6 +599,13 @@ func (x *MemberReport) GetDiskHung() bool {
 		return x.DiskHung
 	}
 	return false
+}
+
+func (x *MemberReport) GetStandby() *StandbyReport {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
 }
 
 // ReplicaCopy is the progress of a copy of a shard's data, as its receiver sees it.
@@ -1370,6 +1379,8 @@ type StatusResponse struct {
 	// standby_for names the source if the cluster is a standby, which rejects writes until the
 	// cutover. Otherwise it is empty.
 	StandbyFor string `protobuf:"bytes,17,opt,name=standby_for,json=standbyFor,proto3" json:"standby_for,omitempty"`
+	// standby is set if the members of a standby follow its source themselves.
+	Standby *StandbyReport `protobuf:"bytes,90,opt,name=standby,proto3,oneof" json:"standby,omitempty"`
 	// groups is the number of Raft groups that were checked for the members' stop_costs and
 	// loss_costs.
 	Groups uint32 `protobuf:"varint,18,opt,name=groups,proto3" json:"groups,omitempty"`
@@ -1542,6 +1553,13 @@ func (x *StatusResponse) GetStandbyFor() string {
 		return x.StandbyFor
 	}
 	return ""
+}
+
+func (x *StatusResponse) GetStandby() *StandbyReport {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
 }
 
 func (x *StatusResponse) GetGroups() uint32 {
@@ -2584,14 +2602,15 @@ var File_kvdpb_status_proto protoreflect.FileDescriptor
 
 const file_kvdpb_status_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/status.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x13kvdpb/archive.proto\x1a\x13kvdpb/history.proto\"7\n" +
+	"\x12kvdpb/status.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x13kvdpb/archive.proto\x1a\x13kvdpb/history.proto\x1a\x13kvdpb/standby.proto\"7\n" +
 	"\aTraffic\x12\x14\n" +
 	"\x05reads\x18\x01 \x01(\x01R\x05reads\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\x01R\x06writes\"o\n" +
 	"\rReportRequest\x12\x18\n" +
 	"\abusiest\x18\x01 \x01(\rR\abusiest\x12!\n" +
 	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\x12!\n" +
-	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\xc4\t\n" +
+	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\x86\n" +
+	"\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2623,12 +2642,15 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"firstEpoch\x88\x01\x01\x12P\n" +
 	"\x0fshared_settings\x18n \x03(\v2'.kvdpb.MemberReport.SharedSettingsEntryR\x0esharedSettings\x12#\n" +
 	"\rkept_etcd_dir\x18\x8c\x01 \x01(\tR\vkeptEtcdDir\x12\x1c\n" +
-	"\tdisk_hung\x18\x96\x01 \x01(\bR\bdiskHung\x1aA\n" +
+	"\tdisk_hung\x18\x96\x01 \x01(\bR\bdiskHung\x124\n" +
+	"\astandby\x18\xa0\x01 \x01(\v2\x14.kvdpb.StandbyReportH\x02R\astandby\x88\x01\x01\x1aA\n" +
 	"\x13SharedSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
 	"\x0e_history_bytesB\x0e\n" +
-	"\f_first_epoch\"\xd3\x02\n" +
+	"\f_first_epochB\n" +
+	"\n" +
+	"\b_standby\"\xd3\x02\n" +
 	"\vReplicaCopy\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x16\n" +
@@ -2692,7 +2714,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xb2\t\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xf3\t\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2715,17 +2737,20 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x10busiest_prefixes\x18\x0f \x03(\v2\x14.kvdpb.PrefixTrafficR\x0fbusiestPrefixes\x12=\n" +
 	"\x0fbusiest_clients\x18\x10 \x03(\v2\x14.kvdpb.ClientTrafficR\x0ebusiestClients\x12\x1f\n" +
 	"\vstandby_for\x18\x11 \x01(\tR\n" +
-	"standbyFor\x12\x16\n" +
+	"standbyFor\x123\n" +
+	"\astandby\x18Z \x01(\v2\x14.kvdpb.StandbyReportH\x00R\astandby\x88\x01\x01\x12\x16\n" +
 	"\x06groups\x18\x12 \x01(\rR\x06groups\x127\n" +
 	"\fhistory_from\x18\x13 \x01(\v2\x14.kvdpb.HistoryMomentR\vhistoryFrom\x12'\n" +
-	"\x05zones\x18\x1e \x01(\v2\f.kvdpb.ZonesH\x00R\x05zones\x88\x01\x01\x12\x16\n" +
+	"\x05zones\x18\x1e \x01(\v2\f.kvdpb.ZonesH\x01R\x05zones\x88\x01\x01\x12\x16\n" +
 	"\x06tenant\x18( \x01(\tR\x06tenant\x12*\n" +
 	"\bwarnings\x18) \x03(\v2\x0e.kvdpb.ProblemR\bwarnings\x12C\n" +
-	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01\x120\n" +
+	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x02R\x0efaultTolerance\x88\x01\x01\x120\n" +
 	"\bremovals\x18< \x03(\v2\x14.kvdpb.MemberRemovalR\bremovals\x12 \n" +
 	"\vincarnation\x18= \x01(\x06R\vincarnation\x125\n" +
-	"\bcapacity\x18F \x01(\v2\x14.kvdpb.StoreCapacityH\x02R\bcapacity\x88\x01\x01\x12 \n" +
-	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\b\n" +
+	"\bcapacity\x18F \x01(\v2\x14.kvdpb.StoreCapacityH\x03R\bcapacity\x88\x01\x01\x12 \n" +
+	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\n" +
+	"\n" +
+	"\b_standbyB\b\n" +
 	"\x06_zonesB\x12\n" +
 	"\x10_fault_toleranceB\v\n" +
 	"\t_capacity\"\xcb\x01\n" +
@@ -2896,8 +2921,9 @@ var file_kvdpb_status_proto_goTypes = []any{
 	nil,                       // 25: kvdpb.MemberReport.SharedSettingsEntry
 	(*Work_Duration)(nil),     // 26: kvdpb.Work.Duration
 	(*ArchiverReport)(nil),    // 27: kvdpb.ArchiverReport
-	(*Alarm)(nil),             // 28: kvdpb.Alarm
-	(*HistoryMoment)(nil),     // 29: kvdpb.HistoryMoment
+	(*StandbyReport)(nil),     // 28: kvdpb.StandbyReport
+	(*Alarm)(nil),             // 29: kvdpb.Alarm
+	(*HistoryMoment)(nil),     // 30: kvdpb.HistoryMoment
 }
 var file_kvdpb_status_proto_depIdxs = []int32{
 	7,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
@@ -2911,36 +2937,38 @@ var file_kvdpb_status_proto_depIdxs = []int32{
 	27, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
 	4,  // 9: kvdpb.MemberReport.copies:type_name -> kvdpb.ReplicaCopy
 	25, // 10: kvdpb.MemberReport.shared_settings:type_name -> kvdpb.MemberReport.SharedSettingsEntry
-	26, // 11: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
-	1,  // 12: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
-	1,  // 13: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
-	20, // 14: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
-	21, // 15: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
-	22, // 16: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
-	10, // 17: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
-	28, // 18: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
-	24, // 19: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
-	23, // 20: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
-	11, // 21: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
-	12, // 22: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
-	29, // 23: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
-	18, // 24: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
-	24, // 25: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
-	17, // 26: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
-	16, // 27: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
-	15, // 28: kvdpb.StatusResponse.capacity:type_name -> kvdpb.StoreCapacity
-	20, // 29: kvdpb.MemberRemoval.status:type_name -> kvdpb.MemberStatus
-	19, // 30: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
-	3,  // 31: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 32: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 33: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 34: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 35: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	35, // [35:36] is the sub-list for method output_type
-	34, // [34:35] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	28, // 11: kvdpb.MemberReport.standby:type_name -> kvdpb.StandbyReport
+	26, // 12: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
+	1,  // 13: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
+	1,  // 14: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
+	20, // 15: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
+	21, // 16: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
+	22, // 17: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
+	10, // 18: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
+	29, // 19: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
+	24, // 20: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
+	23, // 21: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
+	11, // 22: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
+	12, // 23: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
+	28, // 24: kvdpb.StatusResponse.standby:type_name -> kvdpb.StandbyReport
+	30, // 25: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
+	18, // 26: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
+	24, // 27: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
+	17, // 28: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
+	16, // 29: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
+	15, // 30: kvdpb.StatusResponse.capacity:type_name -> kvdpb.StoreCapacity
+	20, // 31: kvdpb.MemberRemoval.status:type_name -> kvdpb.MemberStatus
+	19, // 32: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 33: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 34: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 35: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 36: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 37: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	37, // [37:38] is the sub-list for method output_type
+	36, // [36:37] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }
@@ -2951,6 +2979,7 @@ func file_kvdpb_status_proto_init() {
 	file_kvdpb_alarm_proto_init()
 	file_kvdpb_archive_proto_init()
 	file_kvdpb_history_proto_init()
+	file_kvdpb_standby_proto_init()
 	file_kvdpb_status_proto_msgTypes[2].OneofWrappers = []any{}
 	file_kvdpb_status_proto_msgTypes[13].OneofWrappers = []any{}
 	file_kvdpb_status_proto_msgTypes[16].OneofWrappers = []any{}

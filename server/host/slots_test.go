@@ -25,7 +25,7 @@ func TestHangingSnapshotStopsCountingTowardTheConcurrencyLimit(t *testing.T) {
 		require.Equal(t, snapshotLease, time.Since(began))
 		synctest.Wait()
 		hanging()
-		require.Len(t, slots.taken, 1, "an expired slot is not released twice")
+		require.Len(t, slots.bases, 1, "an expired slot is not released twice")
 		last()
 	})
 }

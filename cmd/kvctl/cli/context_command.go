@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/flags"
 
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/internal/passwords"
 )
 
@@ -130,7 +131,7 @@ func setContext(cmd *cobra.Command, args []string) error {
 	return EditContexts(cmd, "Saved context "+name+".", func(e *ContextsEditor) (err error) {
 		c := e.Contexts[name]
 		if list, _ := globalSetting(cmd, "endpoints"); typed("endpoints") {
-			c.Endpoints = splitEndpoints(list)
+			c.Endpoints = config.SplitEndpoints(list)
 		}
 		for flag, field := range map[string]*string{"user": &c.User, TenantFlag: &c.Tenant} {
 			if typed(flag) {
@@ -240,7 +241,7 @@ func selectContext(cmd *cobra.Command) (selectedContext, error) {
 	saved.Context = *c
 	list, _ := globalSetting(cmd, "endpoints")
 	foreign := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
-	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(splitEndpoints(list), foreign) {
+	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(config.SplitEndpoints(list), foreign) {
 		return saved, nil
 	}
 	switch typed := cmd.Root().PersistentFlags().Changed; {

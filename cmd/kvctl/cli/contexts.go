@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -11,57 +10,21 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // A context is a name for the endpoints of a cluster and the credentials for them. The contexts
 // file holds paths, and never a secret. Edits are atomic, and keep the comments and entries that
 // they do not concern.
 
-// Context is a named set of connection settings for kvctl. Each YAML key supplies the value of the
-// global flag with the same name.
-type Context struct {
-	Endpoints    Endpoints `yaml:"endpoints"`
-	CACert       string    `yaml:"cacert,omitempty"`
-	Cert         string    `yaml:"cert,omitempty"`
-	Key          string    `yaml:"key,omitempty"`
-	User         string    `yaml:"user,omitempty"`
-	PasswordFile string    `yaml:"password-file,omitempty"`
-	Tenant       string    `yaml:"tenant,omitempty"`
-}
-
-// Endpoints is a list of endpoints. In YAML, it is either a list or a comma-separated string, as in
-// --endpoints.
-type Endpoints []string
-
-// UnmarshalYAML implements yaml.Unmarshaler.
-func (e *Endpoints) UnmarshalYAML(node *yaml.Node) error {
-	items := []string{node.Value}
-	if node.Kind != yaml.ScalarNode {
-		if err := node.Decode(&items); err != nil {
-			return err
-		}
-	}
-	*e = splitEndpoints(strings.Join(items, ","))
-	return nil
-}
-
-// splitEndpoints splits a list at commas and spaces.
-func splitEndpoints(list string) Endpoints { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
-
-// Check returns an error if the context cannot be used.
-func (c *Context) Check() error {
-	switch {
-	case len(c.Endpoints) == 0:
-		return errors.New("it has no endpoints")
-	case (c.Cert == "") != (c.Key == ""):
-		return errors.New("it needs both cert and key, or neither")
-	case strings.Contains(c.User, ":"):
-		return errors.New("a context stores no password: use password-file")
-	case c.PasswordFile != "" && c.User == "":
-		return errors.New("it has a password-file but no user")
-	}
-	return nil
-}
+type (
+	// Context is a named set of connection settings.
+	Context = config.Context
+	// Endpoints is a context's list of endpoints.
+	Endpoints = config.Endpoints
+)
 
 // ContextsFile is the content of a contexts file.
 type ContextsFile struct {
@@ -86,7 +49,7 @@ func defaultContextsPath() (string, error) {
 // ContextsFile and an error that matches fs.ErrNotExist.
 func loadContextsFile(path string) (f *ContextsFile, err error) {
 	f = &ContextsFile{path: path}
-	f.text, err = ReadYAML(path, f)
+	f.text, err = textutil.ReadYAML(path, f)
 	return f, err
 }
 
@@ -100,21 +63,7 @@ func (f *ContextsFile) Get(name string) (*Context, error) {
 	if !found {
 		return nil, f.errUnknown(name)
 	}
-	if err := c.Check(); err != nil {
-		return nil, fmt.Errorf("context %q in %s is invalid: %w", name, f.path, err)
-	}
-	for _, path := range []*string{&c.CACert, &c.Cert, &c.Key, &c.PasswordFile} {
-		if rest, inHome := strings.CutPrefix(*path, "~/"); inHome {
-			home, err := os.UserHomeDir()
-			if err != nil {
-				return nil, fmt.Errorf("context %q in %s: %w", name, f.path, err)
-			}
-			*path = filepath.Join(home, rest)
-		} else if *path != "" && !filepath.IsAbs(*path) {
-			*path = filepath.Join(filepath.Dir(f.path), *path)
-		}
-	}
-	return &c, nil
+	return c.Resolve(name, f.path)
 }
 
 // HasEmptyTenant reports whether a context has the key "tenant" with a null, empty or blank value.

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/internal/diskutil"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // ContextsEditor changes a contexts file. The embedded ContextsFile keeps the content from before
@@ -51,9 +52,9 @@ func editContextsFile(path string, change func(*ContextsEditor) error) error {
 	if err := change(&ContextsEditor{ContextsFile: f, root: document.Content[0]}); err != nil {
 		return err
 	}
-	text, err := EncodeYAML(&document)
+	text, err := textutil.EncodeYAML(&document)
 	if err == nil {
-		err = decodeYAML(text, &ContextsFile{}) // fails if the change removed an anchor that is in use
+		err = textutil.DecodeYAML(text, &ContextsFile{}) // fails if the change removed an anchor that is in use
 	}
 	if err != nil {
 		return fmt.Errorf("cannot change %s: %w; edit the file by hand", path, err)

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/internal/textutil"
 )
 
@@ -363,7 +364,7 @@ func suggestContextOnTLSFailure(cmd *cobra.Command) {
 	if !given || anyGiven(cmd, ContextFlag) {
 		return
 	}
-	endpoints := splitEndpoints(list)
+	endpoints := config.SplitEndpoints(list)
 	file, err := LoadContexts(cmd)
 	if err != nil || len(file.Contexts) == 0 {
 		return

@@ -102,7 +102,9 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	if s.HeldBack != "" {
 		fmt.Fprintf(w, "; cannot be raised: %s", output.OneLine(s.HeldBack))
 	}
-	if s.StandbyFor != "" {
+	if s.Standby != nil {
+		fmt.Fprintf(w, "\nStandby\tof %s, which accepts the writes\n%s", output.OneLine(s.StandbyFor), strings.Join(output.StandbyLines(s.Standby), "\n"))
+	} else if s.StandbyFor != "" {
 		fmt.Fprintf(w, "\nStandby\tof %s, which accepts the writes; see %s", output.OneLine(s.StandbyFor),
 			output.OneLine(textutil.CommandTarget(s.Tenant).Command("migrate status")))
 	}

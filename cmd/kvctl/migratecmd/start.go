@@ -2,6 +2,7 @@ package migratecmd
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -33,6 +34,9 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer m.close()
+			if m.now.Standby.GetFollower() != nil {
+				return fmt.Errorf("the members follow the source themselves, so this command is not needed: see `%s`", m.cluster.Command("standby status"))
+			}
 			reporter := newMoveReporter(cmd, global)
 			replicator, err := m.replicator(reporter)
 			if err != nil {

@@ -117,6 +117,8 @@ type moveStatus struct {
 	migratedOn bool
 	// rollingBack means that a rollback has fenced this cluster, but no etcd has taken over.
 	rollingBack bool
+	// byMembers means that the standby's members replicate, and report in `standby status`.
+	byMembers bool
 }
 
 type comparedJSON struct {
@@ -202,7 +204,12 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster textutil.CommandTarget) *mov
 	if now.Copying || now.Reached <= 1 {
 		s.Phase = string(migrateclient.Copying)
 	}
-	if p := b.Progress; p != nil {
+	if b.Follower != nil && b.Feeder == b.Follower.Feeder {
+		s.byMembers = true
+		if len(b.Gaps) > 0 && b.Gaps[0].FromMs == 0 && b.Gaps[0].UntilMs == 0 {
+			s.Phase = string(migrateclient.Copying)
+		}
+	} else if p := b.Progress; p != nil {
 		switch {
 		case p.Phase == string(migrateclient.Lagging):
 			s.Lag = ago(p.AtMs - p.ElapsedMs)
@@ -283,6 +290,8 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 		s.Next = step("abort") + ", then " + step("start") + " with a new cluster"
 	case s.SourceClosed:
 		s.Next = step("switch") + ", or " + step("abort") + " to allow writes at the source again"
+	case s.byMembers:
+		s.Next = step("switch") + ", once " + s.cluster.Command("standby status") + " shows that the standby is current"
 	case s.FedAgo < 0 || s.FedAgo > silent.Seconds():
 		s.Next = step("start") + ": nobody feeds the standby"
 	case s.Phase != string(migrateclient.Following):

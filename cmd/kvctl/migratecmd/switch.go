@@ -199,6 +199,8 @@ cutover, use kvctl migrate back.`,
 				return m.advise(err)
 			case m.now.Standby.Incomplete:
 				reporter.say("The source accepts writes. This standby may be missing data: start over with a new cluster.")
+			case m.now.Standby.Follower != nil && !m.now.Standby.Follower.Stopped:
+				reporter.say("The source accepts writes. The standby's members resume following it within a minute.")
 			default:
 				reporter.say("The source accepts writes, and nobody feeds the standby. Run %s to resume replication.",
 					m.cluster.Command("migrate start"))

@@ -14,9 +14,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/internal/diskutil"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // Root is the administrator's user name.
@@ -96,7 +96,7 @@ func Create(path string, settings Settings, members []Member, validity time.Dura
 	d := &Directory{Settings: settings, Members: members}
 	err := createDir(path, func(staging string) (err error) {
 		d.Path = staging
-		text, err := cli.EncodeYAML(settings)
+		text, err := textutil.EncodeYAML(settings)
 		if err != nil {
 			return err
 		}
@@ -123,7 +123,7 @@ func Create(path string, settings Settings, members []Member, validity time.Dura
 // Open reads a directory that Create has prepared.
 func Open(path string) (d *Directory, err error) {
 	d = &Directory{Path: path}
-	if _, err := cli.ReadYAML(d.join(settingsFile), &d.Settings); errors.Is(err, fs.ErrNotExist) {
+	if _, err := textutil.ReadYAML(d.join(settingsFile), &d.Settings); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s has no %s: name a directory that kvctl cert init has created", path, settingsFile)
 	} else if err != nil {
 		return nil, err

@@ -8,8 +8,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/config"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 // Inherited holds the settings that the operator has added to the existing members' files.
@@ -123,6 +123,6 @@ func (in *Inherited) text() ([]byte, error) {
 	for _, s := range in.Copied {
 		mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: s.Name}, &yaml.Node{Kind: yaml.ScalarNode, Value: s.Value})
 	}
-	text, err := cli.EncodeYAML(mapping)
+	text, err := textutil.EncodeYAML(mapping)
 	return append([]byte("\n# Copied from the other members. Keep these settings equal on all members.\n"), text...), err
 }

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/internal/textutil"
 )
 
 const defaultClientPort = 2379
@@ -162,7 +162,7 @@ func (d *Directory) configFile(m Member, all []Member, token string) ([]byte, er
 	}
 	clientTLS := files(serverPair, clientCAFile)
 	clientTLS.ClientCertAuth = d.Inherited.ClientCertAuth()
-	text, err := cli.EncodeYAML(memberConfig{
+	text, err := textutil.EncodeYAML(memberConfig{
 		Name: m.Name, DataDir: d.DataDir,
 		ListenClient: listenURL(m.ClientURLs[0]), AdvertiseClient: m.ClientURLs.String(),
 		ListenPeer: listenURL(m.PeerURLs[0]), AdvertisePeer: m.PeerURLs.String(),

@@ -206,7 +206,7 @@ func (a admin) storeRecord(ctx context.Context) error {
 	return nil
 }
 
-var errNoBackup = status.Error(codes.NotFound, "kvd: there is no continuous backup, or it is paused because the cluster is a standby")
+var errNoBackup = status.Error(codes.NotFound, "kvd: there is no continuous backup, or it is paused while a standby is migrating or copying")
 
 // awaitWriter sends req to all members repeatedly until the member that writes the backup returns a
 // report that satisfies done. It fails once every writing member reports an error, but not before

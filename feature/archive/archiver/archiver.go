@@ -215,7 +215,7 @@ func (a *Archiver) run(ctx context.Context) {
 		a.observeConfig()
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
-			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().Standby() == nil {
+			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().OwnsHistory() {
 				a.flush(ctx, flushTimeout) // flush to the old target, but only if the encryption keys are unchanged
 			}
 			a.end(ctx, job) // the next job starts only after this one has ended
@@ -245,17 +245,19 @@ type destination struct {
 	// the standby of a migration. A migration therefore looks like a change of destination, which
 	// ends the current backup job.
 	migrations int64
+	// source is the ID of the cluster that a standby follows, or 0.
+	source uint64
 }
 
-// destination returns the configured destination. Its target is empty if backup is disabled. A
-// standby is never backed up, because its history belongs to another cluster and may have gaps.
+// destination returns the configured destination. Its target is empty if backup is disabled, on the
+// standby of a migration, and during the first copy of any other standby.
 func (a *Archiver) destination() destination {
 	v := a.cfg.View()
-	if !v.Initialized() || v.Standby() != nil {
+	if !v.Initialized() || !v.OwnsHistory() {
 		return destination{}
 	}
 	s := a.settings()
-	return destination{clusterstate.BackupTarget(s), clusterstate.BackupKeys(s), s.BackupEncryptTo == nil, a.migrations.Load()}
+	return destination{clusterstate.BackupTarget(s), clusterstate.BackupKeys(s), s.BackupEncryptTo == nil, a.migrations.Load(), v.Standby().GetSource()}
 }
 
 // job is the background task that writes the backup to one destination.

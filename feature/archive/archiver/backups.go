@@ -200,8 +200,14 @@ func (b *Backups) openArchive(ctx context.Context, t backuptarget.Target) (store
 	return store.Open(ctx, t)
 }
 
-// oldestKept returns the first revision whose changes the replicas still have.
-func (b *Backups) oldestKept() int64 { return b.c.Placement.View().HistoryFloor() }
+// oldestKept returns the first revision from which on the replicas have all changes.
+func (b *Backups) oldestKept() int64 {
+	v := b.c.Placement.View()
+	if lost := v.LastLost(); lost > 0 {
+		return max(v.HistoryFloor(), lost+1)
+	}
+	return v.HistoryFloor()
+}
 
 // progressEvery is how often the archiver requests a progress notification from its watch. It needs
 // them because revisions without changes produce no events.

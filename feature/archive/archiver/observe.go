@@ -192,7 +192,7 @@ var errMigrated = errors.New("the cluster has become the destination of a migrat
 // migration. All members do this instead of just one, because that one might be down. Each of them
 // increments the timeline number, so some numbers are skipped.
 func (a *Archiver) observeStandby(ctx context.Context) {
-	if a.cfg.View().Standby() == nil {
+	if !migrating(a.cfg.View()) { // for a standby with a follower, the cluster state ends the timeline
 		a.timelineEnded = false
 		return
 	}
@@ -220,10 +220,11 @@ func (a *Archiver) endTimeline(ctx context.Context) error {
 	return err
 }
 
-// checkHistory returns errMigrated if the cluster is a standby, or has been one since the job
-// began. The data that the writer has read may then come from the migration's source.
+// checkHistory returns errMigrated if the cluster has become a standby since the job began. The
+// data that the writer has read may then come from the source.
 func (w *writer) checkHistory() error {
-	if w.a.cfg.View().Standby() != nil || w.a.migrations.Load() != w.job.where.migrations {
+	b := w.a.cfg.View().Standby()
+	if b != nil && b.Source != w.job.where.source || w.a.migrations.Load() != w.job.where.migrations {
 		return errMigrated
 	}
 	return nil

@@ -58,6 +58,8 @@ type writer struct {
 	// checkedCopies is when checkCopies last ran, and otherMarkers is what it found.
 	checkedCopies time.Time
 	otherMarkers  []string
+	// standbyMarkers includes the stored markers of a standby's source and gaps.
+	standbyMarkers []string
 	// nextTimeline is the number that a copy of the cluster would give its timeline.
 	nextTimeline atomic.Int64
 	// surveyNews is signaled when another timeline may be changing.
@@ -114,10 +116,11 @@ func (w *writer) run(ctx context.Context) error {
 	if err := w.mark(ctx, archive.TimelineWriters(w.job.catalog().Markers)); err != nil {
 		return err
 	}
+	w.standbyMarkers = slices.Clone(w.job.catalog().Markers)
 	group, ctx := errgroup.WithContext(ctx)
 	portions := make(chan portion)
 	group.Go(func() error {
-		return w.a.cfg.Watch(ctx, w.began+1, func(events []*mvccpb.Event, upto int64) error {
+		return w.a.watchWhole(ctx, w.began+1, func(events []*mvccpb.Event, upto int64) error {
 			select {
 			case portions <- portion{events, upto}:
 				return nil
@@ -150,6 +153,9 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 				w.configured = time.Time{}
 			}
 		case <-tick.C:
+			if err := w.markStandby(ctx); err != nil {
+				return err
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -245,6 +251,9 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 		return err
 	}
 	if err := w.checkHistory(); err != nil {
+		return err
+	}
+	if err := w.markStandby(ctx); err != nil {
 		return err
 	}
 	if !requested && w.mayShare(f) {

@@ -111,6 +111,9 @@ func awaitBackup(ctx context.Context, f tenantclient.Fleet, name textutil.Comman
 		// The backup works once its writer reports the time of its last stored file (StoredMs).
 		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && w.StoredMs > 0
 		switch late := time.Now().After(until); {
+		case s.Standby:
+			say("The continuous backup is configured, but %s.", Paused)
+			return nil
 		case stores && w.BaseRevision > 0:
 			from := w.BaseRevision
 			if n := len(w.Windows); n > 0 {

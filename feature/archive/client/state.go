@@ -38,7 +38,7 @@ type State struct {
 	// Members holds each member's status, which includes the report of its backup writer
 	// (archiver).
 	Members []*kvdpb.MemberStatus
-	// Standby is set while the cluster is the destination of a migration.
+	// Standby is set while the cluster is a standby whose backup is paused.
 	Standby bool
 	// IsTenant is set if the cluster is a tenant.
 	IsTenant bool
@@ -47,7 +47,7 @@ type State struct {
 }
 
 // Paused describes the backup of a standby.
-const Paused = "paused until the cutover, because the cluster is the standby of a migration"
+const Paused = "paused until the standby has completed its first copy or, with `kvctl migrate start`, until the cutover"
 
 // ReadState reads the backup settings and the members' status from a cluster or a tenant.
 func ReadState(ctx context.Context, conn tenantclient.Conn) (*State, error) {
@@ -71,7 +71,7 @@ func ReadState(ctx context.Context, conn tenantclient.Conn) (*State, error) {
 		}
 	}
 	status, err := admin.Status(ctx, &kvdpb.StatusRequest{})
-	s.Members, s.Standby = status.GetMembers(), status.GetStandbyFor() != ""
+	s.Members, s.Standby = status.GetMembers(), status.GetStandbyFor() != "" && (status.Standby == nil || status.Standby.FirstCopy)
 	s.IsTenant = status.GetTenant() != ""
 	s.offByDefault = s.offByDefault && !s.IsTenant
 	return s, err

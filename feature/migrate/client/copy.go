@@ -5,6 +5,10 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/feature/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -28,21 +32,26 @@ func (c *Replicator) copy(ctx context.Context) error {
 }
 
 func (c *Replicator) copyFile(ctx context.Context, file *etcdfile.Reader, contents *etcdfile.Contents) error {
-	if err := c.users(ctx, &contents.Auth); err != nil {
-		return err
-	}
 	now, err := c.enter(ctx, true)
 	if err != nil {
 		return err
 	}
-	x := &copying{c: c, reached: now.Reached}
 	exact := contents.CompactRevision
-	if exact > now.Reached+1 {
+	if err := c.checkSnapshot(ctx, file, exact, now); err != nil {
+		return err
+	}
+	if err := c.users(ctx, &contents.Auth); err != nil {
+		return err
+	}
+	x := &copying{c: c, reached: now.Reached, leases: map[int64]bool{}}
+	// A member also distrusts the revision of the compaction itself, whose deletes some etcd
+	// releases discard.
+	if exact > now.Reached+1 || exact > now.Reached && now.Reached > 1 && c.cfg.Member != nil {
 		if _, err := c.admin().Copy(ctx, &kvdpb.StandbyCopyRequest{Session: c.feeding(), Exact: exact}); err != nil {
 			return err
 		}
 		if now.Reached > 1 {
-			x.sweepAt, x.kept = exact-1, etcdfile.NewKeySet()
+			x.sweepAt, x.kept = max(exact-1, now.Reached+1), etcdfile.NewKeySet()
 		}
 	}
 	last := max(exact, 1)
@@ -56,6 +65,9 @@ func (c *Replicator) copyFile(ctx context.Context, file *etcdfile.Reader, conten
 	if err != nil {
 		return fmt.Errorf("the source's snapshot: %w", err)
 	}
+	if last < now.Reached {
+		return errOldSnapshot
+	}
 	if x.pipe, err = c.pipe(ctx); err != nil {
 		return err
 	}
@@ -66,6 +78,9 @@ func (c *Replicator) copyFile(ctx context.Context, file *etcdfile.Reader, conten
 	}
 	if err := x.pipe.send(&kvdpb.StandbyWrite{Leases: leasesOf(leases)}); err != nil {
 		return err
+	}
+	for _, l := range leases {
+		x.leases[l.ID] = true
 	}
 	x.last = last
 	if err := file.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error { return x.row(ctx, rev, kv) }); err != nil {
@@ -78,6 +93,67 @@ func (c *Replicator) copyFile(ctx context.Context, file *etcdfile.Reader, conten
 		return err
 	}
 	return x.pipe.await(ctx, last)
+}
+
+var errOldSnapshot = status.Error(codes.Unavailable, "the snapshot came from a member of the source that lags")
+
+// checkSnapshot returns an error unless a snapshot with the compaction revision exact continues the
+// standby's history. A copy skips the revisions that the standby has, so it cannot repair them.
+func (c *Replicator) checkSnapshot(ctx context.Context, file *etcdfile.Reader, exact int64, now *kvdpb.StandbyStatus) error {
+	if err := c.checkSource(ctx, now.Reached); err != nil || now.Reached <= 1 {
+		return err
+	}
+	switch begun := now.Standby.GetExact(); {
+	case now.Reached < begun && exact < begun:
+		return errOldSnapshot // it would not show which keys an interrupted copy has yet to delete
+	case exact <= now.Reached:
+		return c.checkHistory(ctx, now.Reached)
+	}
+	// The standby must have every key that the source has not changed since.
+	unchanged := etcdfile.NewKeyMap[uint64]()
+	err := file.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		if rev.Main <= now.Reached && !rev.Tombstone && len(kv.Key) > 0 {
+			unchanged.Set(kv.Key, Sum(kv))
+		} else if rev.Main <= exact {
+			unchanged.Delete(kv.Key)
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("the source's snapshot: %w", err)
+	}
+	err = c.eachKey(ctx, true, func(key []byte, sum uint64) {
+		if want, ok := unchanged.Get(key); ok && (sum == want || sum == 0) {
+			unchanged.Delete(key)
+		}
+	})
+	if err != nil || unchanged.Len() == 0 {
+		return err
+	}
+	return &BesideError{fmt.Sprintf("%d keys that the source last changed up to revision %d differ from the standby's: "+
+		"the source has lost writes, for example in a restore", unchanged.Len(), now.Reached)}
+}
+
+// Sum returns the checksum of a key with its value and metadata.
+func Sum(kv *etcdfile.KeyValue) uint64 { return xxhash.Sum64(etcdfile.AppendKeyValue(nil, kv)) }
+
+// eachKey calls fn with all keys of the standby, even during a copy. sum is 0 unless sums is set
+// and the standby's release supports it.
+func (c *Replicator) eachKey(ctx context.Context, sums bool, fn func(key []byte, sum uint64)) error {
+	for after := []byte(nil); ; {
+		page, err := c.admin().Keys(ctx, &kvdpb.StandbyKeysRequest{Session: c.feeding(), After: after, Sums: sums})
+		if err != nil {
+			return err
+		}
+		page.Sums = append(page.Sums, make([]uint64, len(page.Keys))...)
+		for i, key := range page.Keys {
+			fn(key, page.Sums[i])
+			after = key
+		}
+		if !page.More || len(page.Keys) == 0 {
+			return nil
+		}
+	}
 }
 
 func leasesOf(leases []source.Lease) (all []*kvdpb.StandbyLease) {
@@ -97,6 +173,10 @@ type copying struct {
 	// or 0 if no such cleanup is needed. kept holds the source's keys, which must not be deleted.
 	sweepAt int64
 	kept    *etcdfile.KeySet
+
+	// leases holds the IDs of the leases that were sent, or are buffered in ended.
+	leases map[int64]bool
+	ended  []*kvdpb.StandbyLease
 
 	events []*kvdpb.HistoryEvent
 	size   int
@@ -121,6 +201,9 @@ func (x *copying) row(ctx context.Context, rev etcdfile.Revision, kv *etcdfile.K
 	if len(kv.Key) == 0 {
 		return nil // it only carries a revision
 	}
+	if kv.Lease != 0 && !x.leases[kv.Lease] {
+		x.leases[kv.Lease], x.ended = true, append(x.ended, &kvdpb.StandbyLease{Id: kv.Lease, Ttl: endedTTL})
+	}
 	x.add(&kvdpb.HistoryEvent{Revision: rev.Main, Sub: rev.Sub, Key: bytes.Clone(kv.Key), Deleted: rev.Tombstone,
 		Value: bytes.Clone(kv.Value), Create: kv.Create, Version: kv.Version, Lease: kv.Lease})
 	return nil
@@ -135,8 +218,8 @@ func (x *copying) add(e *kvdpb.HistoryEvent) {
 // flush sends the buffered events to the standby, and tells the standby that all revisions up to
 // and including upto are complete.
 func (x *copying) flush(upto int64) error {
-	err := x.pipe.send(&kvdpb.StandbyWrite{Events: x.events, Upto: upto})
-	x.events, x.size = nil, 0
+	err := x.pipe.send(&kvdpb.StandbyWrite{Events: x.events, Leases: x.ended, Upto: upto})
+	x.events, x.ended, x.size = nil, nil, 0
 	x.c.tell(Copying, max(x.pipe.reached()-x.reached, 0), x.last-x.reached)
 	return err
 }
@@ -173,20 +256,14 @@ func (x *copying) sweep(ctx context.Context, next int64) error {
 	for _, e := range held {
 		x.add(e)
 	}
-	for after := []byte(nil); ; {
-		page, err := x.c.admin().Keys(ctx, &kvdpb.StandbyKeysRequest{Session: x.c.feeding(), After: after})
-		if err != nil {
-			return err
+	err := x.c.eachKey(ctx, false, func(key []byte, _ uint64) {
+		if !x.kept.Has(key) {
+			x.add(&kvdpb.HistoryEvent{Revision: at, Sub: first, Key: key, Deleted: true})
+			first++
 		}
-		for _, key := range page.Keys {
-			if !x.kept.Has(key) {
-				x.add(&kvdpb.HistoryEvent{Revision: at, Sub: first, Key: key, Deleted: true})
-				first++
-			}
-			after = key
-		}
-		if !page.More || len(page.Keys) == 0 {
-			return x.flush(at)
-		}
+	})
+	if err != nil {
+		return err
 	}
+	return x.flush(at)
 }

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -94,13 +96,26 @@ func (f *following) followUsers(ctx context.Context) error {
 	if !errors.Is(err, source.ErrNoAuthRevision) {
 		return err
 	}
-	// An etcd before 3.5 does not report changes to users and roles, so copy them only once.
-	users, err := f.c.cfg.Source.Auth(ctx, f.c.cfg.Dir)
-	if err != nil {
-		return err
+	// An etcd before 3.5 does not report changes to users and roles. kvctl copies them only once,
+	// and a member at long intervals.
+	for {
+		began := time.Now()
+		users, err := f.c.cfg.Source.Auth(ctx, f.c.cfg.Dir)
+		if err == nil {
+			err = f.c.users(ctx, users)
+		}
+		if err != nil || f.c.cfg.Member == nil {
+			return err
+		}
+		if err := source.Sleep(ctx, max(time.Minute, blindUsersRest*time.Since(began))); err != nil {
+			return err
+		}
 	}
-	return f.c.users(ctx, users)
 }
+
+// blindUsersRest is the pause after a download of users that may not have changed, as a multiple of
+// the download's duration.
+const blindUsersRest = 200
 
 // take sends a batch of source changes to the standby. On the first batch of each watch stream, it
 // first checks that the source has not lost writes that the standby has.
@@ -142,8 +157,7 @@ func eventOf(revision, sub int64, e *mvccpb.Event) *kvdpb.HistoryEvent {
 }
 
 // attach finds the leases that the events in m refer to but that the standby lacks. It adds those
-// leases to m, so that the standby grants them before it writes the events. It skips a lease that
-// has already ended at the source, because a later revision deletes that lease's keys.
+// leases to m, so that the standby grants them before it writes the events.
 func (f *following) attach(ctx context.Context, m *kvdpb.StandbyWrite) error {
 	var unknown []int64
 	f.mu.Lock()
@@ -159,5 +173,10 @@ func (f *following) attach(ctx context.Context, m *kvdpb.StandbyWrite) error {
 	}
 	leases, err := f.c.cfg.Source.LeasesOf(ctx, unknown...)
 	m.Leases = leasesOf(leases)
+	for _, id := range unknown {
+		if _, live := slices.BinarySearchFunc(leases, id, func(l source.Lease, id int64) int { return cmp.Compare(l.ID, id) }); !live {
+			m.Leases = append(m.Leases, &kvdpb.StandbyLease{Id: id, Ttl: endedTTL})
+		}
+	}
 	return err
 }

@@ -11,15 +11,23 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// endedTTL is the TTL, in seconds, of a lease that has ended at the source while a key of the
+// standby still uses it. Without a lease, that key would never expire after a restore.
+const endedTTL = 5
+
 // followLeases periodically updates the standby's leases to match the source's, until an error
 // occurs. It can miss a lease that is granted and ends between two polls. If a key uses such a
 // lease, following.attach copies the lease when the key is replicated.
 func (f *following) followLeases(ctx context.Context) error {
+	every := leasesEvery
+	if f.c.cfg.Member != nil {
+		every = usersEvery
+	}
 	for {
 		if err := f.matchLeases(ctx); err != nil {
 			return err
 		}
-		if err := source.Sleep(ctx, leasesEvery); err != nil {
+		if err := source.Sleep(ctx, every); err != nil {
 			return err
 		}
 	}
@@ -40,7 +48,12 @@ func (f *following) matchLeases(ctx context.Context) error {
 	}
 	revision := int64(0)
 	if len(found.Ended) > 0 {
+		reached := f.pipe.reached()
 		if revision, err = f.c.cfg.Source.Revision(ctx); err != nil {
+			return err
+		}
+		// A restored source lacks leases that the standby's keys still need.
+		if err := CheckNotBehind(revision, reached); err != nil {
 			return err
 		}
 	}
@@ -126,7 +139,7 @@ func (c *Replicator) writeLeases(ctx context.Context, changes []*kvdpb.StandbyLe
 
 // leasesThere returns the IDs of the standby's leases.
 func (c *Replicator) leasesThere(ctx context.Context) (ids []int64, err error) {
-	resp, err := etcdserverpb.NewLeaseClient(c.cfg.Standby.ActiveConnection()).LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
+	resp, err := etcdserverpb.NewLeaseClient(c.conn).LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
 	for _, l := range resp.GetLeases() {
 		ids = append(ids, l.ID)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
@@ -28,19 +29,49 @@ const (
 // been read before this call.
 func checkRevision(ctx context.Context, from *source.Source, reached int64) error {
 	current, err := from.Revision(ctx)
-	if err != nil || current >= reached {
+	if err != nil {
 		return err
+	}
+	return CheckNotBehind(current, reached)
+}
+
+// CheckNotBehind returns an error if the source's current revision is below one that the standby
+// had reached before that revision was read.
+func CheckNotBehind(current, reached int64) error {
+	if current >= reached {
+		return nil
 	}
 	return &BesideError{fmt.Sprintf("the source is at revision %d, but the standby has revision %d: "+
 		"the source has lost writes, for example in a restore", current, reached)}
+}
+
+// checkSource returns an error if the source is evidently not the one that the standby has copied
+// up to the given revision.
+func (c *Replicator) checkSource(ctx context.Context, reached int64) error {
+	if m := c.cfg.Member; m != nil {
+		if err := m.CheckSource(ctx); err != nil {
+			return err
+		}
+	}
+	return checkRevision(ctx, c.cfg.Source, reached)
 }
 
 // checkHistory detects that the source has lost writes that the standby has, even if the source has
 // since reused their revision numbers. It checks only recently changed keys, whereas Compare checks
 // all keys.
 func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
-	if err := checkRevision(ctx, c.cfg.Source, revision); err != nil || revision <= 1 {
+	if err := c.checkSource(ctx, revision); err != nil || revision <= 1 {
 		return err
+	}
+	if c.cfg.Member != nil {
+		err := c.compareRecent(ctx, revision)
+		if source.IsError(err, rpctypes.ErrGRPCCompacted) {
+			err = &source.CompactedError{Needed: revision} // the copy that follows compares all keys
+		}
+		if err != nil {
+			return err
+		}
+		return c.compareOwnRecent(ctx, revision, revision)
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
@@ -106,7 +137,7 @@ var errEnough = errors.New("enough")
 // compareOwnRecent finds the keys that changed on the standby shortly before the given revision. It
 // compares each with the same key in the source, read at the revision sourceAt.
 func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt int64) error {
-	resp, err := etcdserverpb.NewKVClient(c.cfg.Standby.ActiveConnection()).Range(ctx, &etcdserverpb.RangeRequest{
+	resp, err := etcdserverpb.NewKVClient(c.conn).Range(ctx, &etcdserverpb.RangeRequest{
 		Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision, MinModRevision: max(revision-recent, 1), KeysOnly: true, Limit: recent,
 	})
 	if err != nil {

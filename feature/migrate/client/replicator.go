@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -68,6 +69,8 @@ type Config struct {
 	// Standby is a client of the destination cluster. If the source has authentication enabled, the
 	// client's user needs the root role there too, because the source's users are copied.
 	Standby *clientv3.Client
+	// Member replaces Standby if the replicator runs on a member of the standby.
+	Member *Member
 	// Dir holds temporary snapshots. The default is the system's temporary directory.
 	Dir string
 	// Place describes where the replicator runs, for the standby's status.
@@ -78,9 +81,24 @@ type Config struct {
 	OnTrouble func(error)
 }
 
+// Member configures a replicator that runs unattended on a member of the standby. Such a replicator
+// sends no progress reports, polls the source less often, and never continues after a check of the
+// source's history that was inconclusive.
+type Member struct {
+	Conn grpc.ClientConnInterface
+	// Feeder is the ID under which the member has started the current session.
+	Feeder uint64
+	// CheckSource runs whenever the source may have been replaced. CheckUsers runs before the
+	// source's users are applied. An error of either one ends Run.
+	CheckSource func(context.Context) error
+	CheckUsers  func(enabled bool) error
+}
+
 // Replicator replicates the source to one standby.
 type Replicator struct {
 	cfg Config
+	// conn is the connection to the standby.
+	conn grpc.ClientConnInterface
 	// standby reads keys and leases from the standby cluster, to compare them with the source's.
 	standby *source.Source
 	// number is a random ID by which the standby distinguishes this replicator from others.
@@ -112,6 +130,9 @@ type Replicator struct {
 	}
 }
 
+// Connected reports whether Run is replicating changes, and has checked the source's history.
+func (c *Replicator) Connected() bool { return c.connected.Load() }
+
 // feeding returns the ID of this replicator's current replication session with the standby, or 0 if
 // it has none yet.
 func (c *Replicator) feeding() uint64 {
@@ -135,7 +156,14 @@ func (c *Replicator) setUsersAt(version source.AuthVersion) {
 
 // New returns a Replicator. It does nothing before Run.
 func New(cfg Config) *Replicator {
-	return &Replicator{cfg: cfg, standby: source.Open(source.Config{Client: cfg.Standby}), number: rand.Uint64()}
+	c := &Replicator{cfg: cfg, number: rand.Uint64()}
+	if m := cfg.Member; m != nil {
+		c.conn, c.number = m.Conn, m.Feeder
+	} else {
+		c.conn = cfg.Standby.ActiveConnection()
+	}
+	c.standby = source.Open(source.Config{Conn: c.conn})
+	return c
 }
 
 // ErrTakenOver means that another process has taken over the replication to the standby, or has
@@ -146,13 +174,13 @@ const (
 	pauseFirst = 20 * time.Millisecond
 	pauseMax   = time.Second
 	// leasesEvery and usersEvery are how often the source's leases and users are checked for
-	// changes.
+	// changes. A member, which may follow many idle sources, checks the leases as rarely as the users.
 	leasesEvery = time.Second
 	usersEvery  = 5 * time.Second
 )
 
 func (c *Replicator) admin() kvdpb.StandbyAdminClient {
-	return kvdpb.NewStandbyAdminClient(c.cfg.Standby.ActiveConnection())
+	return kvdpb.NewStandbyAdminClient(c.conn)
 }
 
 func (c *Replicator) tell(phase Phase, done, total int64) {
@@ -181,14 +209,14 @@ func (c *Replicator) Run(ctx context.Context) error {
 	c.source = state.ClusterID
 	var now *kvdpb.StandbyStatus
 	for delay := timeutil.NewBackoff(pauseFirst, pauseMax); now == nil; {
-		now, err = c.enter(ctx, false)
+		now, err = c.enter(ctx, c.cfg.Member != nil)
 		if err = c.judge(ctx, err, delay.Next()); err != nil {
 			return err
 		}
 	}
 	// Start with a snapshot copy if an earlier copy is incomplete or the standby is empty. A
 	// cluster that was never written to is at revision 1.
-	copies := now.Reached <= 1 || now.Copying
+	copies := now.Reached <= 1 || now.Copying || now.Reached < now.Standby.GetExact()
 	enterPhase := c.startReports(ctx, &reports, over)
 	if copies {
 		enterPhase(Saving)
@@ -211,9 +239,10 @@ func (c *Replicator) Run(ctx context.Context) error {
 		switch {
 		case compacted:
 			copies, err = true, nil
+			enterPhase(Saving)
 			c.connected.Store(false)
 		case Diverged(err):
-			return errors.Join(err, record(ctx, c.cfg.Standby, Compared{}, err))
+			return errors.Join(err, Record(ctx, c.conn, Compared{}, err))
 		case source.IsError(err, rpctypes.ErrGRPCNoSpace):
 			err = c.awaitSpace(ctx)
 		}
@@ -256,7 +285,7 @@ func (c *Replicator) awaitSpace(ctx context.Context) error {
 		if err := source.Sleep(ctx, pauseMax); err != nil {
 			return err
 		}
-		resp, err := etcdserverpb.NewMaintenanceClient(c.cfg.Standby.ActiveConnection()).
+		resp, err := etcdserverpb.NewMaintenanceClient(c.conn).
 			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET, Alarm: etcdserverpb.AlarmType_NOSPACE})
 		if err != nil || len(resp.Alarms) == 0 {
 			return err
@@ -340,6 +369,15 @@ func Attach(from *clientv3.Client, now *kvdpb.StandbyStatus, cfg Config) (*Repli
 // users sends the source's users and roles to the standby. A secured standby keeps its own instead
 // if the source has authentication disabled.
 func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
+	if m := c.cfg.Member; m != nil {
+		if err := m.CheckUsers(users.Enabled); err != nil {
+			return err
+		}
+	}
+	version := source.AuthVersion{Revision: users.Revision, Enabled: users.Enabled}
+	if version.Revision != 0 && version == c.usersAt() {
+		return nil // replacing the users would log all clients out
+	}
 	state, err := backup.AuthState(users)
 	if err != nil {
 		return fmt.Errorf("users and roles of the source: %w", err)
@@ -349,7 +387,7 @@ func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	if _, err := c.admin().Users(ctx, &kvdpb.StandbyUsersRequest{Session: c.feeding(), Users: state, KeepAuth: true}); err != nil {
 		return err
 	}
-	c.setUsersAt(source.AuthVersion{Revision: users.Revision, Enabled: users.Enabled})
+	c.setUsersAt(version)
 	return nil
 }
 

@@ -16,7 +16,7 @@ const (
 	// laggingAfter is the replication lag at which the replicator starts reporting the phase
 	// Lagging. The measurement can overstate the lag by up to two report intervals (reportEvery).
 	laggingAfter = 10 * time.Second
-	// maxSamples limits how many samples of the source's revision a lagMeter keeps while the
+	// maxSamples limits how many samples of the source's revision a LagMeter keeps while the
 	// standby has not reached them.
 	maxSamples = 4096
 )
@@ -28,7 +28,10 @@ const (
 // The returned function starts a new phase and reports it immediately, so that the standby knows
 // the phase even if this process is killed.
 func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, stop func(error)) (enterPhase func(Phase)) {
-	lag := &lagMeter{current: time.Now()}
+	if c.cfg.Member != nil {
+		return func(phase Phase) { c.tell(phase, 0, 0) }
+	}
+	lag := &LagMeter{Current: LagSample{At: time.Now()}}
 	idle := make(chan struct{}, 1) // keeps an older report from overtaking a newer one
 	report := func() {
 		select {
@@ -52,7 +55,7 @@ func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, st
 }
 
 // report sends the progress to the standby, which derives its health from it.
-func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)) {
+func (c *Replicator) report(ctx context.Context, lag *LagMeter, stop func(error)) {
 	asked := time.Now()
 	reading, cancel := context.WithTimeout(ctx, reportTimeout)
 	revision, err := c.cfg.Source.Revision(reading)
@@ -64,12 +67,12 @@ func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)
 	case p.Phase != Following && err != nil:
 		return // without reports, the standby shows the copy as stalled
 	case p.Phase != Following:
-		*lag = lagMeter{current: asked}
+		*lag = LagMeter{Current: LagSample{At: asked}}
 	case err == nil:
-		lag.sample(revision, asked)
+		lag.Sample(revision, asked)
 		p.Total = revision
 	}
-	if behind := time.Since(lag.current); p.Phase == Following && behind >= laggingAfter {
+	if behind := time.Since(lag.Current.At); p.Phase == Following && behind >= laggingAfter {
 		p.Phase, p.Elapsed = Lagging, behind
 	}
 	ctx, cancel = context.WithTimeout(ctx, reportTimeout)
@@ -77,7 +80,7 @@ func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)
 	now, err := c.admin().Tell(ctx, &kvdpb.StandbyTellRequest{Session: c.feeding(), Progress: &kvdpb.StandbyProgress{
 		Feeder: c.cfg.Place, Phase: string(p.Phase), Done: p.Done, Total: p.Total, ElapsedMs: p.Elapsed.Milliseconds()}})
 	if err == nil {
-		lag.reach(now.Reached)
+		lag.Reach(now.Reached)
 		return
 	}
 	// Ignore the failed report, because another one follows soon. Stop only if the standby's status
@@ -89,31 +92,31 @@ func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)
 	}
 }
 
-// lagMeter measures how far the standby lags behind the source, as a duration. It samples the
-// source's revision over time. The field m.current is the time of the newest sample whose revision
-// the standby has reached.
-type lagMeter struct {
-	current time.Time
+// LagMeter measures how far the standby lags behind the source, as a duration. It samples the
+// source's revision over time, on the caller's clock.
+type LagMeter struct {
+	// Current is the newest sample whose revision the standby has reached.
+	Current LagSample
 	// samples are the source's revisions that the standby has not reached, oldest first.
-	samples []lagSample
+	samples []LagSample
 }
 
-type lagSample struct {
-	revision int64
-	at       time.Time
+// LagSample is the source's revision at a time.
+type LagSample struct {
+	Revision int64
+	At       time.Time
 }
 
-// sample records the source's revision at a time.
-func (m *lagMeter) sample(revision int64, at time.Time) {
+// Sample records the source's revision at a time.
+func (m *LagMeter) Sample(revision int64, at time.Time) {
 	if len(m.samples) < maxSamples {
-		m.samples = append(m.samples, lagSample{revision, at})
+		m.samples = append(m.samples, LagSample{revision, at})
 	}
 }
 
-// reach records that the standby has reached a revision. It drops the samples up to that revision,
-// and sets m.current to the time of the newest dropped sample.
-func (m *lagMeter) reach(revision int64) {
-	for len(m.samples) > 0 && m.samples[0].revision <= revision {
-		m.current, m.samples = m.samples[0].at, m.samples[1:]
+// Reach records that the standby has reached a revision.
+func (m *LagMeter) Reach(revision int64) {
+	for len(m.samples) > 0 && m.samples[0].Revision <= revision {
+		m.Current, m.samples = m.samples[0], m.samples[1:]
 	}
 }

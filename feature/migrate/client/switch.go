@@ -177,7 +177,7 @@ func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Dur
 		turn.step(Comparing)
 		done, err := Compare(ctx, c.cfg.Source, c.standby, 1, turn.OnCompared)
 		if err == nil || Diverged(err) {
-			_ = record(ctx, c.cfg.Standby, done, err) // only the standby's status depends on it
+			_ = Record(ctx, c.conn, done, err) // only the standby's status depends on it
 		}
 		if err != nil {
 			return 0, err

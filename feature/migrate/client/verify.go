@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/feature/migrate/source"
@@ -56,21 +57,21 @@ func Verify(ctx context.Context, from *source.Source, standby *clientv3.Client, 
 	if err != nil && !Diverged(err) {
 		return done, err
 	}
-	return done, cmp.Or(err, record(ctx, standby, done, err))
+	return done, cmp.Or(err, Record(ctx, standby.ActiveConnection(), done, err))
 }
 
 // maxDifference limits the stored description of a difference, which may quote a long key.
 const maxDifference = 1000
 
-// record stores the result of a comparison in the standby. difference is nil if there was none.
-func record(ctx context.Context, standby *clientv3.Client, done Compared, difference error) error {
+// Record stores the result of a comparison in the standby. difference is nil if there was none.
+func Record(ctx context.Context, standby grpc.ClientConnInterface, done Compared, difference error) error {
 	result := &kvdpb.StandbyComparison{Keys: done.Keys, First: done.First, Last: done.Last}
 	if difference != nil {
 		result.Difference = fmt.Sprintf("%.*s", maxDifference, difference.Error())
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := kvdpb.NewStandbyAdminClient(standby.ActiveConnection()).Tell(ctx, &kvdpb.StandbyTellRequest{Comparison: result})
+	_, err := kvdpb.NewStandbyAdminClient(standby).Tell(ctx, &kvdpb.StandbyTellRequest{Comparison: result})
 	return err
 }
 
@@ -94,14 +95,23 @@ const (
 	staleTries = 100
 )
 
-// Compare compares all keys of the source and the standby, one key range at a time. It reads each
-// range at the standby's revision at that moment, so compactions do not limit how long it may run.
-// It stops at the first difference, which it returns as a *Difference or *BesideError.
+// Compare is like CompareKeys, but also compares the leases, users and roles.
+func Compare(ctx context.Context, from, standby *source.Source, share float64, tell func(Compared)) (Compared, error) {
+	done, err := CompareKeys(ctx, from, standby, share, tell)
+	if err != nil {
+		return done, err
+	}
+	return done, compareBeside(ctx, from, standby)
+}
+
+// CompareKeys compares all keys of the source and the standby, one key range at a time. It reads
+// each range at the standby's revision at that moment, so compactions do not limit how long it may
+// run. It stops at the first difference, which it returns as a *Difference or *BesideError.
 //
-// The parameter "share", between 0 and 1, limits the load: Compare works for that fraction of the
+// The parameter "share", between 0 and 1, limits the load: it works for that fraction of the
 // time and sleeps for the rest. The callback tell, if not nil, receives the progress after each
 // range.
-func Compare(ctx context.Context, from, standby *source.Source, share float64, tell func(Compared)) (Compared, error) {
+func CompareKeys(ctx context.Context, from, standby *source.Source, share float64, tell func(Compared)) (Compared, error) {
 	state, err := from.State(ctx)
 	if err != nil {
 		return Compared{}, err
@@ -123,7 +133,7 @@ func Compare(ctx context.Context, from, standby *source.Source, share float64, t
 			tell(done)
 		}
 		if !span.more {
-			return done, compareBeside(ctx, from, standby)
+			return done, nil
 		}
 		after = span.last
 		if err := source.Sleep(ctx, time.Duration(float64(time.Since(began))*(1/share-1))); err != nil {

@@ -28,7 +28,7 @@ type AuthVersion struct {
 // AuthVersion returns the current version of the users and roles.
 func (s *Source) AuthVersion(ctx context.Context) (version AuthVersion, err error) {
 	err = s.retrier.Do(ctx, "reading the auth revision", func(ctx context.Context) error {
-		resp, err := etcdserverpb.NewAuthClient(s.cfg.Client.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
+		resp, err := etcdserverpb.NewAuthClient(s.conn()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
 		if CodeOf(err) == codes.Unimplemented {
 			return fmt.Errorf("%w: %w", ErrNoAuthRevision, err)
 		}
@@ -63,22 +63,29 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 	return users, err
 }
 
+// snapshotRest is the pause after downloading users and roles, as a multiple of the download's
+// duration. It bounds the load on a source whose users change all the time.
+const snapshotRest = 20
+
 // FollowAuth polls the source's auth version at the given interval, until ctx ends or fn fails. It
 // calls fn with the users and roles whenever their version changes. The parameter "after" is the
 // version that the caller already has. dir is the temporary directory for Source.Auth.
 func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after AuthVersion, dir string, fn func(*etcdfile.Auth) error) error {
+	var next time.Time
 	for range timeutil.Every(ctx, interval) {
 		version, err := s.AuthVersion(ctx)
 		if err != nil {
 			return err
 		}
-		if version == after {
+		began := time.Now()
+		if version == after || began.Before(next) {
 			continue
 		}
 		auth, err := s.Auth(ctx, dir)
 		if err != nil {
 			return err
 		}
+		next = time.Now().Add(snapshotRest * time.Since(began))
 		version = AuthVersion{Revision: auth.Revision, Enabled: auth.Enabled}
 		// Ignore the result if it is no newer than the users and roles that the caller already has.
 		// It may come from a lagging member that has not applied the change yet.

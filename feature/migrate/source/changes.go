@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -140,7 +141,7 @@ func (f *following) watch(ctx context.Context) error {
 		ctx = reqctx.RequestRetained(ctx)
 	}
 	// Require a leader, so that a member without one ends the stream instead of staying silent.
-	stream, err := etcdserverpb.NewWatchClient(f.cfg.Client.ActiveConnection()).
+	stream, err := etcdserverpb.NewWatchClient(f.conn()).
 		Watch(clientv3.WithRequireLeader(ctx), grpc.MaxCallRecvMsgSize(largest))
 	if err != nil {
 		return err
@@ -228,7 +229,7 @@ func (f *following) keepRequestingProgress(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
-	for range timeutil.EveryAfter(ctx, progressInterval) {
+	for range timeutil.EveryAfter(ctx, cmp.Or(f.cfg.ProgressInterval, progressInterval)) {
 		switch silent := heard.silent(); {
 		case silent > patient:
 			// A silent stream may still be healthy: etcd sends no progress notification to a watch

@@ -108,7 +108,7 @@ func (s *Source) lease(ctx context.Context, id int64) (lease *Lease, err error) 
 }
 
 func (s *Source) lessor() etcdserverpb.LeaseClient {
-	return etcdserverpb.NewLeaseClient(s.cfg.Client.ActiveConnection())
+	return etcdserverpb.NewLeaseClient(s.conn())
 }
 
 // LeaseIDs returns the IDs of all leases.

@@ -35,6 +35,13 @@ func (s *Source) Save(ctx context.Context, path string, progress func(done, tota
 func (s *Source) WithSnapshot(
 	ctx context.Context, dir string, progress func(done, total int64), use func(*etcdfile.Reader, *etcdfile.Contents) error,
 ) error {
+	if s.cfg.AwaitSnapshot != nil {
+		done, err := s.cfg.AwaitSnapshot(ctx)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
 	own, err := os.MkdirTemp(dir, "standby-copy-*")
 	if err != nil {
 		return fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
@@ -82,7 +89,7 @@ func (s *Source) receive(ctx context.Context, file *os.File, progress func(done,
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := etcdserverpb.NewMaintenanceClient(s.cfg.Client.ActiveConnection()).Snapshot(ctx, &etcdserverpb.SnapshotRequest{})
+	stream, err := etcdserverpb.NewMaintenanceClient(s.conn()).Snapshot(ctx, &etcdserverpb.SnapshotRequest{})
 	if err != nil {
 		return err
 	}

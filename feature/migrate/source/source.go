@@ -1,12 +1,15 @@
 package source
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 )
 
 // Config configures a Source.
@@ -14,6 +17,8 @@ type Config struct {
 	// Client is connected to the source, and the caller must close it. If authentication is
 	// enabled, its user needs the root role.
 	Client *clientv3.Client
+	// Conn replaces Client for a Source that does not call Follow.
+	Conn grpc.ClientConnInterface
 	// Key and RangeEnd select keys as in an etcd range request. If both are empty, all keys are
 	// read.
 	Key, RangeEnd []byte
@@ -26,6 +31,11 @@ type Config struct {
 	// OnTrouble, if set, is called for each failure that is retried. It may be called concurrently
 	// and must not block.
 	OnTrouble func(error)
+	// ProgressInterval, if not 0, is how often Follow requests progress on an idle stream.
+	ProgressInterval time.Duration
+	// AwaitSnapshot, if set, blocks until a temporary snapshot may be downloaded. done is called when
+	// the snapshot has been removed.
+	AwaitSnapshot func(context.Context) (done func(), err error)
 }
 
 // Source reads one cluster. It is safe for concurrent use.
@@ -57,6 +67,13 @@ func Open(cfg Config) *Source {
 	}
 	s.cluster.Store(cfg.ClusterID)
 	return s
+}
+
+func (s *Source) conn() grpc.ClientConnInterface {
+	if s.cfg.Conn != nil {
+		return s.cfg.Conn
+	}
+	return s.cfg.Client.ActiveConnection()
 }
 
 // CompactedError means that the source has compacted history that was still needed. The caller must

@@ -61,7 +61,7 @@ func (s *Source) now(ctx context.Context) (int64, error) {
 }
 
 func (s *Source) kv() etcdserverpb.KVClient {
-	return etcdserverpb.NewKVClient(s.cfg.Client.ActiveConnection())
+	return etcdserverpb.NewKVClient(s.conn())
 }
 
 const (
@@ -226,7 +226,7 @@ func (s *Source) Beginning(ctx context.Context) (revision int64, err error) {
 func (s *Source) compacted(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := etcdserverpb.NewWatchClient(s.cfg.Client.ActiveConnection()).Watch(ctx)
+	stream, err := etcdserverpb.NewWatchClient(s.conn()).Watch(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -251,7 +251,7 @@ func (s *Source) compacted(ctx context.Context) (int64, error) {
 // retainedPage reads a page of keys through kvd's History API. That API can read revisions that
 // etcd's API already reports as compacted.
 func (s *Source) retainedPage(ctx context.Context, req *kvdpb.HistoryRangeRequest) (*etcdserverpb.RangeResponse, error) {
-	stream, err := kvdpb.NewHistoryClient(s.cfg.Client.ActiveConnection()).Range(ctx, req)
+	stream, err := kvdpb.NewHistoryClient(s.conn()).Range(ctx, req)
 	page := &etcdserverpb.RangeResponse{}
 	for err == nil {
 		var part *kvdpb.HistoryRangeResponse

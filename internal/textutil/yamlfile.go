@@ -1,4 +1,4 @@
-package cli
+package textutil
 
 import (
 	"bytes"
@@ -10,11 +10,9 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/kvd-io/kvd/internal/textutil"
 )
 
-// This file reads the small, hand-written YAML files of kvctl. It accepts the encodings and
+// This file reads the small, hand-written YAML files. It accepts the encodings and
 // line endings that text editors produce. It rejects unknown keys, so that a typo never drops a
 // setting silently.
 
@@ -28,7 +26,7 @@ func ReadYAML(path string, v any) (text []byte, err error) {
 		return nil, err
 	}
 	defer file.Close()
-	text, err = io.ReadAll(io.LimitReader(textutil.UTF8Reader(file), maxYAMLBytes+1))
+	text, err = io.ReadAll(io.LimitReader(UTF8Reader(file), maxYAMLBytes+1))
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +34,7 @@ func ReadYAML(path string, v any) (text []byte, err error) {
 		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxYAMLBytes>>20)
 	}
 	text = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)))
-	if err := decodeYAML(text, v); err != nil {
+	if err := DecodeYAML(text, v); err != nil {
 		return text, fmt.Errorf("%s: %w", path, err)
 	}
 	return text, nil
@@ -50,8 +48,8 @@ var (
 	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
 )
 
-// decodeYAML decodes text into v. Empty text leaves v unchanged.
-func decodeYAML(text []byte, v any) error {
+// DecodeYAML decodes text into v. Empty text leaves v unchanged.
+func DecodeYAML(text []byte, v any) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	err := decoder.Decode(v)
@@ -65,7 +63,7 @@ func decodeYAML(text []byte, v any) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
-	if _, cause := textutil.YAMLMistake(text); cause != nil {
+	if _, cause := YAMLMistake(text); cause != nil {
 		return cause
 	}
 	if invalid, ok := errors.AsType[*yaml.TypeError](err); ok {

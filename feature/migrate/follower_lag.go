@@ -1,0 +1,101 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/timeutil"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// sampleEvery is how often the leader reads the source's revision.
+	sampleEvery = 2 * time.Second
+	// toleratedLag is the lag up to which the standby counts as current.
+	toleratedLag = 5 * time.Second
+	// silenceTimeout is how long the source may be unreachable before the leader reads its
+	// credentials and connects again.
+	silenceTimeout = 15 * time.Second
+)
+
+// measure compares the standby's revision with the source's, and records where gaps begin and end.
+// It writes nothing while the standby stays current. It returns if the source is unreachable or has
+// gone back in time.
+func (f *Follower) measure(ctx context.Context, from *source.Source, r *client.Replicator, follower *kvdpb.StandbyFollower, lag *client.LagMeter) error {
+	for range timeutil.Every(ctx, sampleEvery) {
+		reached, asked := f.view().Reached(), time.Now()
+		reading, cancel := context.WithTimeout(ctx, toleratedLag)
+		revision, err := from.Revision(reading)
+		cancel()
+		var heard time.Time
+		f.locked(func() {
+			if err == nil {
+				f.mu.heard = time.Now()
+			}
+			heard = f.mu.heard
+		})
+		if err != nil && time.Since(heard) > silenceTimeout {
+			return err
+		}
+		f.failed(ctx, err)
+		if err == nil {
+			if err := client.CheckNotBehind(revision, reached); err != nil {
+				return err
+			}
+			lag.Sample(revision, asked)
+			wait, cancel := context.WithDeadline(ctx, asked.Add(sampleEvery))
+			f.await(wait, func(v *clusterstate.View) bool { return v.WindowEnd > revision })
+			cancel()
+		}
+		f.failed(ctx, f.judge(ctx, r.Connected(), follower, lag))
+	}
+	return ctx.Err()
+}
+
+// judge decides from the samples whether the standby is current. Equal revisions prove that only
+// if checked is set, because a restored source reuses revisions.
+func (f *Follower) judge(ctx context.Context, checked bool, follower *kvdpb.StandbyFollower, lag *client.LagMeter) error {
+	// Check the previous sample first. If this process was paused, the new one is reached quickly.
+	if time.Since(lag.Current.At) > toleratedLag+sampleEvery {
+		if err := f.beginGap(ctx, follower, lag.Current); err != nil {
+			return err
+		}
+	}
+	if !checked {
+		return nil
+	}
+	lag.Reach(f.view().WindowEnd - 1)
+	current := time.Since(lag.Current.At) <= toleratedLag
+	f.locked(func() {
+		if f.mu.current = lag.Current.At; current {
+			f.mu.err = nil
+		}
+	})
+	if !current || clusterstate.CurrentGap(f.view().Standby().GetGaps()) == nil {
+		return nil
+	}
+	return f.recordGap(ctx, follower, &kvdpb.StandbyGap{UntilMs: time.Now().UnixMilli()})
+}
+
+// beginGap records that the standby has not been current since a sample, unless that is known.
+func (f *Follower) beginGap(ctx context.Context, follower *kvdpb.StandbyFollower, since client.LagSample) error {
+	if clusterstate.CurrentGap(f.view().Standby().GetGaps()) != nil {
+		return nil
+	}
+	return f.recordGap(ctx, follower, &kvdpb.StandbyGap{After: since.Revision, FromMs: since.At.UnixMilli()})
+}
+
+func (f *Follower) recordGap(ctx context.Context, follower *kvdpb.StandbyFollower, g *kvdpb.StandbyGap) error {
+	b := f.view().Standby()
+	if b.GetFeeder() != follower.Feeder {
+		return client.ErrTakenOver
+	}
+	if _, err := f.change(ctx, &kvdpb.StandbyCommand{Session: b.Session, Step: &kvdpb.StandbyCommand_Gap{Gap: g}}); err != nil {
+		return fmt.Errorf("record a gap: %w", err)
+	}
+	return nil
+}
