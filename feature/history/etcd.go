@@ -42,10 +42,7 @@ type Etcd struct {
 // Read implements Store.
 func (e *Etcd) Read(ctx context.Context, key, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	readers := []KeyReader{e.Copy.Read, ReaderOf(e.Client)}
-	switch {
-	case revision > e.Copy.Newest && e.Copy.Backup:
-		readers = readers[1:]
-	case revision > e.Copy.Newest || e.Copy.Backup: // a standby may have received the revision by now
+	if e.Copy.Backup {
 		readers[0], readers[1] = readers[1], readers[0]
 	}
 	return readFirst(ctx, readers, key, end, revision)
@@ -97,6 +94,19 @@ func ReaderOf(client *clientv3.Client) KeyReader {
 				yield(nil, err)
 			}
 		}
+	}
+}
+
+// StandbyReader is like ReaderOf, but does not wait for a revision that the standby lacks.
+func StandbyReader(client *clientv3.Client) KeyReader {
+	return func(ctx context.Context, key, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
+		attempt, cancel := context.WithTimeout(ctx, source.Attempt)
+		defer cancel()
+		reach, err := kvdpb.NewHistoryClient(client.ActiveConnection()).Reach(attempt, &kvdpb.HistoryReachRequest{})
+		if err == nil && revision > reach.Newest.GetRevision() {
+			return func(yield func(*mvccpb.KeyValue, error) bool) { yield(nil, rpctypes.ErrGRPCCompacted) }
+		}
+		return ReaderOf(client)(ctx, key, end, revision) // this retries, and reports a lasting failure
 	}
 }
 

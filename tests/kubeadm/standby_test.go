@@ -17,7 +17,7 @@ import (
 // unfinished deletion of a namespace, and restores the state before the first.
 func (o *operator) undo() {
 	guide := readPage(o.t, "standby.md")
-	start := o.block(guide, "--standby-cert $pki/healthcheck-client.crt")
+	start := o.block(guide, "kvd --standby-of https://127.0.0.1:2379")
 	defer o.background("standby", strings.Replace(start, "kvd --standby-of", "exec kvd --standby-of", 1))()
 	standby := &machine{t: o.t, exports: o.exports + "export ETCDCTL_ENDPOINTS=https://127.0.0.1:12379\n"}
 	standby.await("kvctl standby status")
@@ -32,7 +32,7 @@ func (o *operator) undo() {
 	before, at := o.run(objects), time.Now().Add(time.Second).Truncate(time.Second)
 	o.await(fmt.Sprintf("test $(date +%%s) -gt %d", at.Unix()))
 	o.run("kubectl delete namespace shop --timeout 2m")
-	undo := strings.TrimSpace(o.block(guide, "--from-cert $pki/")) + " --yes"
+	undo := strings.TrimSpace(o.block(guide, "undo --namespace shop --from https")) + " --yes"
 	out := o.run(undo)
 	o.t.Log(out)
 	require.Contains(o.t, out, "the volume of claim shop/data is gone for good")

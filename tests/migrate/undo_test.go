@@ -49,7 +49,7 @@ func (u *undoTarget) guard(certs *cluster.Certs) *undoTarget {
 		require.NoError(u.t, os.WriteFile(password, []byte("secret"), 0o600))
 		o.Args = append(o.Args, "--standby-user", "root", "--standby-password-file", password)
 		for _, flag := range [][2]string{{"cacert", certs.CA}, {"cert", certs.ClientCert}, {"key", certs.ClientKey}, {"user", "root:secret"}} {
-			u.standbyFlags, u.from = append(u.standbyFlags, "--"+flag[0], flag[1]), append(u.from, "--from-"+flag[0], flag[1])
+			u.standbyFlags, u.from = append(u.standbyFlags, "--"+flag[0], flag[1]), append(u.from, "--standby-"+flag[0], flag[1])
 			if flag[0] != "user" {
 				o.Args = append(o.Args, "--standby-"+flag[0], flag[1])
 			}
@@ -222,6 +222,7 @@ func TestUndoIntoEtcdStopsFinishesAndReverses(t *testing.T) {
 	etcd := u.cluster.Members[0]
 	// etcd will reject the transaction with the large value, after two others have succeeded.
 	etcd.SetArgs("--max-request-bytes=100000")
+	require.NoError(t, etcd.Kill())
 	require.NoError(t, etcd.Restart(u.ctx))
 
 	stopped := u.refuses("256 of 301 keys were written", "app/ --prefix --to-rev %d", to)
@@ -231,6 +232,7 @@ func TestUndoIntoEtcdStopsFinishesAndReverses(t *testing.T) {
 	require.Equal(t, map[string]string{"app/0": newer["app/0"], "app/other": newer["app/other"]}, u.state("app/"))
 
 	etcd.SetArgs()
+	require.NoError(t, etcd.Kill())
 	require.NoError(t, etcd.Restart(u.ctx))
 	u.compact()
 	require.Contains(t, u.follow(stopped, "To finish the undo"), "changed by another client")
@@ -252,7 +254,7 @@ func TestUndoIntoEtcdWithLaggingStandbyAndOtherHistories(t *testing.T) {
 
 	// Keep a copy of etcd's files, to take it back in time later.
 	etcd, saved := u.cluster.Members[0], t.TempDir()
-	require.NoError(t, etcd.Stop(ctx))
+	require.NoError(t, etcd.Kill())
 	require.NoError(t, os.CopyFS(saved, os.DirFS(etcd.DataDir)))
 	require.NoError(t, etcd.Restart(ctx))
 	to := u.commit(clientv3.OpPut("app/a", "2"))
@@ -277,7 +279,7 @@ func TestUndoIntoEtcdWithLaggingStandbyAndOtherHistories(t *testing.T) {
 		other.refuses("the endpoints belong to cluster", "app/ --prefix --to-rev 2")
 	}
 
-	require.NoError(t, etcd.Stop(ctx))
+	require.NoError(t, etcd.Kill())
 	require.NoError(t, os.RemoveAll(etcd.DataDir))
 	require.NoError(t, os.CopyFS(etcd.DataDir, os.DirFS(saved)))
 	require.NoError(t, etcd.Restart(ctx))

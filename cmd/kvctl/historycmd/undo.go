@@ -120,7 +120,6 @@ func undoCommand(global *command.GlobalFlags, connect func(*cobra.Command) (grpc
 	flags.Int64Var(&u.req.Until, "until-rev", 0, "keep changes that were made after this revision")
 	flags.StringVar(&u.from, "from", "", "the URL of a continuous backup, or the client URLs of a standby, to read the earlier state from")
 	u.standby.Add(cmd)
-	flags.Lookup("from-user").Usage = "username:password for the standby in --from"
 	u.backup.Add(flags)
 	flags.BoolVar(&u.req.DeletedOnly, "deleted-only", false, "only restore deleted keys, and Kubernetes objects that are being deleted")
 	flags.BoolVar(&u.req.WithoutLease, "without-lease", false, "restore keys whose lease has expired, without a lease, instead of skipping them")
@@ -184,7 +183,7 @@ func (u *undoRun) check() error {
 	case u.from == "" && (u.backup.Timeline != "" || len(u.backup.Identities) > 0):
 		return errors.New("--timeline and --identity need --from")
 	case standbyEndpoints(u.from) == nil && u.standby.String() != "":
-		return errors.New("--from-user, --from-cacert, --from-cert and --from-key need the client URLs of a standby in --from")
+		return errors.New("--standby-user, --standby-cacert, --standby-cert and --standby-key need the client URLs of a standby in --from")
 	case u.reverses != 0 && (u.from == "" || u.reverses < 0 || u.reverses > u.req.To):
 		return errors.New("--reverses needs --from and a later --to-rev: use the command that the undo has printed")
 	case u.req.Until < 0 || u.from == "" && u.req.Until > 0 && u.req.Until < u.req.To:

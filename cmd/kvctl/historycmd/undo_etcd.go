@@ -56,7 +56,7 @@ func (u *undoRun) runFromStandby(ctx context.Context, client, standby *clientv3.
 		return cli.WithExitCode(cobrautl.ExitBadArgs, errors.New("--timeline and --identity need the URL of a backup in --from"))
 	}
 	u.history = kvdpb.NewHistoryClient(standby.ActiveConnection())
-	u.etcd = &etcdUndo{store: &history.Etcd{Client: client, Copy: history.Copy{Read: history.ReaderOf(standby)}}}
+	u.etcd = &etcdUndo{store: &history.Etcd{Client: client, Copy: history.Copy{Read: history.StandbyReader(standby)}}}
 	now, err := u.etcd.store.Txn(ctx, &pb.TxnRequest{})
 	if err != nil {
 		return u.explain(err)
@@ -158,6 +158,9 @@ func (b *backupStates) keys(ctx context.Context, key, end []byte, revision int64
 }
 
 func (b *backupStates) take(ctx context.Context, state backupState) (*archive.Past, error) {
+	if state.revision > b.backup.Catalog.Newest() {
+		return nil, rpctypes.ErrGRPCCompacted
+	}
 	if idle := b.idle[state]; len(idle) > 0 {
 		b.idle[state] = idle[1:]
 		return idle[0], nil

@@ -84,7 +84,7 @@ type undoRun struct {
 	// from is the URL of the backup or standby to read, or empty to read the cluster's own history.
 	from    string
 	backup  backupcmd.ReadFlags
-	standby migratecmd.FromFlags
+	standby migratecmd.StandbyFlags
 	// reverses is the value of --reverses.
 	reverses int64
 	// etcd is set if kvctl itself plans and writes the undo. It is then also the client.
