@@ -92,6 +92,7 @@ var scenarios = []scenario{
 	{name: "damaged-owner", members: 3, shards: 1, together: true, flags: shortLog, story: damageOwnerWhileAnotherLags},
 	{name: "damaged-home", members: 3, shards: 1, together: true, flags: shortLog, story: damageOwnerWhileAnotherIsDown},
 	{name: "migration", members: 3, shards: 3, flags: migrationFlags, story: migrateWithInterruptions},
+	{name: "standby", members: 1, shards: 1, together: true, story: followSource},
 	{name: "missed-cutover", members: 3, shards: 3, story: missCutover},
 	{name: "lost-quorum", members: 3, shards: 3, together: true, story: loseQuorum},
 	{name: "shard-lost-quorum", members: 5, shards: 4, together: true, story: loseShardQuorum},
