@@ -31,6 +31,14 @@
 // fallen so far behind that the source has compacted the next revisions. In that case the tool also
 // deletes the keys that the source no longer has.
 //
+// # Following without kvctl
+//
+// [Follower] runs the same tool on the leader, over an in-process connection. Such a standby keeps
+// history and has a continuous backup; placement/clusterstate/follower.go has its invariants. The
+// leader starts a session only if no other has begun since it looked, and leaves kvctl's session
+// alone while that shows signs of life. It measures the lag on its own clock and reports it with
+// its status, so a standby that is current and idle writes nothing.
+//
 // # Opening
 //
 // At the cutover, a new replication session starts, so that nothing from the previous session is
@@ -70,8 +78,7 @@
 // # Related packages
 //
 // [NewService] serves the API of a standby. The subpackages are the tools behind `kvctl migrate`
-// (cmd/kvctl/migratecmd) and `kvd proxy`. They use only the client API of both clusters, and the
-// server does not import them.
+// (cmd/kvctl/migratecmd) and `kvd proxy`. They use only the client API of both clusters.
 //
 //	source  reads a live etcd or kvd cluster
 //	client  replicates the source to a standby, and cuts over

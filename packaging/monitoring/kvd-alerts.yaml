@@ -101,8 +101,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The standby {{ $labels.job }} is behind its source or has diverged"
-          description: "Run kvctl migrate status to see the cause and the next step."
+          description: "Run kvctl status to see the cause and the next step."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdstandbybehind
+      - alert: KvdStandbyLostRevisions
+        expr: max by (job) (kvd_standby_lost_revisions - min_over_time(kvd_standby_lost_revisions[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The history of the standby {{ $labels.job }} has a gap of {{ $value }} revisions"
+          description: "The source compacted them before they arrived. Run kvctl standby status to see the gap."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdstandbylostrevisions
       - alert: KvdNothingToSpare
         expr: max by (job) (kvd_fragile_groups) > 0
         for: 15m

@@ -151,6 +151,8 @@ func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 		{"current", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 2x100`, time.Hour, false},
 		{"stalled", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 0+60x100`, time.Hour, true},
 		{"diverged", "KvdStandbyBehind", `kvd_standby_diverged{job="kvd"} 1x100`, time.Hour, true},
+		{"a new gap", "KvdStandbyLostRevisions", `kvd_standby_lost_revisions{job="kvd"} 0x20 7x200`, 30 * time.Minute, true},
+		{"an old gap", "KvdStandbyLostRevisions", `kvd_standby_lost_revisions{job="kvd"} 0x20 7x200`, 2 * time.Hour, false},
 		{"it succeeded", "KvdBackupFailed", backups("3600x1000", "3660x1000", "90000x1000"), 8 * time.Hour, false},
 		{"it failed", "KvdBackupFailed", backups("3600x1000", "", "90000x1000"), 8 * time.Hour, true},
 		{"it failed after one that succeeded", "KvdBackupFailed", backups("90000x3000", "3660x3000", "176400x3000"), 30 * time.Hour, true},

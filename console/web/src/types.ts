@@ -132,11 +132,16 @@ export interface Status {
   busiest_prefixes?: { prefix?: string, traffic?: Traffic }[]
   busiest_clients?: { address?: string, traffic?: Traffic }[]
   standby_for?: string
+  standby?: StandbyReport
   groups?: number
   capacity?: { stored_bytes?: string, free_bytes?: string, add_member?: boolean }
   zones?: { each?: Zone[], advice?: string, command?: string }
   fault_tolerance?: { failures?: number, tenant_failures?: number, etcd_failures?: number, advice?: string, command?: string }
 }
+
+export interface StandbyGap { from_ms?: string, until_ms?: string, first_lost?: string, last_lost?: string }
+
+export interface StandbyReport { lag_ms?: string, restorable_from_ms?: string, gaps?: StandbyGap[] }
 
 export interface Zone { name?: string, member_ids?: string[], stops_cluster?: boolean, stops_shards?: number }
 

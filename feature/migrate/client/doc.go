@@ -12,6 +12,8 @@
 //     revisions, the copy restarts and transfers only the differences.
 //   - Each time it connects to the source, the replicator compares the revisions and the recent
 //     changes. If the source has lost writes, it records the difference in the standby and stops.
+//   - Before a copy skips the revisions that the standby has, it checks them against the snapshot.
+//   - Every leased key has its lease, even if that has already ended at the source.
 //   - During a copy, this machine's disk holds one snapshot of the source.
 //
 // # Preflight checks

@@ -10,6 +10,7 @@ import { Copies } from './copies.tsx'
 import { RecentEvents } from './events.tsx'
 import { OperationItems, useOperations } from './operations.tsx'
 import { Pace } from './pace.tsx'
+import { Standby } from './standby.tsx'
 import { Zones } from './zones.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
 
@@ -64,12 +65,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
           </div>
         </article>
       )}
-      {status.standby_for && (
-        <div class="standby">
-          <p>The cluster is a standby of {printable(status.standby_for)} and rejects writes until the cutover. See:</p>
-          <Command text="kvctl migrate status" />
-        </div>
-      )}
+      {status.standby_for && <Standby source={status.standby_for} report={status.standby} />}
       <dl class="tiles">
         <Tile name="Members up" tone={up < staying.length ? 'bad' : 'plain'} value={`${up} of ${staying.length}`} note={resilience(status)} />
         <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn([...members, ...status.removals ?? []], status.leader_member_id) : 'none'}
