@@ -34,7 +34,7 @@ const (
 // FollowerConfig configures a Follower.
 type FollowerConfig struct {
 	// Leads reports whether this member runs the sequencer. Changed returns a channel that is closed
-	// when the cluster state next changes.
+	// when the sequencer or the standby's session may have changed.
 	Leads   func() bool
 	Changed func() <-chan struct{}
 	// Conn returns an in-process connection to this member, with an administrator's permissions.
@@ -130,11 +130,12 @@ func (f *Follower) Run(ctx context.Context) {
 }
 
 // abandoned waits for kvctl, which has taken over the session in b. It returns false if the record
-// changes first, as it does with each of kvctl's reports.
+// has changed meanwhile, as it does with each of kvctl's reports.
 func (f *Follower) abandoned(ctx context.Context, b *kvdpb.Standby) bool {
 	wait, cancel := context.WithTimeout(ctx, externalTimeout)
 	defer cancel()
-	return !f.await(wait, func(v *clusterstate.View) bool { return !f.responsible(v) || !proto.Equal(v.Standby(), b) }) && ctx.Err() == nil
+	changed := func(v *clusterstate.View) bool { return !f.responsible(v) || !proto.Equal(v.Standby(), b) }
+	return !f.await(wait, changed) && !changed(f.view()) && ctx.Err() == nil
 }
 
 // takeOver starts a member's session, unless another session has begun since b was read.

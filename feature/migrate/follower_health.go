@@ -66,7 +66,7 @@ func followerProblem(r *kvdpb.StandbyReport, cluster textutil.CommandTarget) (p 
 		p.What, p.Advice, p.Command = "the standby was stopped", "resume it with", cluster.Command("standby start")
 	case r.Phase == "external":
 		p.What = "kvctl has taken over replication to the standby, so its lag is unknown"
-		p.Advice = fmt.Sprintf("the members resume %v after `kvctl migrate` has ended; for its progress, run", externalTimeout)
+		p.Advice = fmt.Sprintf("the members resume within %v after `kvctl migrate` has ended; for its progress, run", 2*externalTimeout)
 		p.Command = cluster.Command("migrate status")
 	case r.FirstCopy && r.Phase != "" && r.Error == "":
 		p.What, p.Advice, warning = "the standby's first copy of its source is incomplete", "keep the source running; to follow the copy, run", true

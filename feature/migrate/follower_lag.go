@@ -47,9 +47,11 @@ func (f *Follower) measure(ctx context.Context, from *source.Source, r *client.R
 				return err
 			}
 			lag.Sample(revision, asked)
-			wait, cancel := context.WithDeadline(ctx, asked.Add(sampleEvery))
-			f.await(wait, func(v *clusterstate.View) bool { return v.WindowEnd > revision })
-			cancel()
+			for delay := timeutil.NewBackoff(5*time.Millisecond, sampleEvery/10); time.Since(asked) < sampleEvery; {
+				if r.Connected() && f.view().WindowEnd > revision || !delay.Wait(ctx) {
+					break
+				}
+			}
 		}
 		f.failed(ctx, f.judge(ctx, r.Connected(), follower, lag))
 	}

@@ -192,7 +192,7 @@ func TestMembersFollowThroughFaultsUntilCutover(t *testing.T) {
 	require.Contains(t, admin.run("standby", "status"), "the source compacted revisions")
 	file := filepath.Join(t.TempDir(), "snapshot")
 	waitFor(ctx, t, "the backup continues after the gap", func() bool {
-		return last(admin.try("backup", "restore", target, "--revision", fmt.Sprint(compacted), "-o", file)) == nil
+		return last(admin.try("backup", "restore", target, "--rev", fmt.Sprint(compacted), "-o", file)) == nil
 	})
 	admin.fails("the standby was not current", "backup", "restore", target, "--at", blind, "-o", file+"2")
 
@@ -209,7 +209,7 @@ func TestMembersFollowThroughFaultsUntilCutover(t *testing.T) {
 	require.NoError(t, victim.Stop(ctx))
 	require.NoError(t, victim.Restart(ctx), "--standby-of is ignored after the cutover")
 	must(kvdpb.NewBackupAdminClient(to.ActiveConnection()).Flush(ctx, &kvdpb.BackupFlushRequest{}))
-	admin.run("backup", "restore", target, "--revision", fmt.Sprint(resumed+1), "-o", file+"3")
+	admin.run("backup", "restore", target, "--rev", fmt.Sprint(resumed+1), "-o", file+"3")
 }
 
 // The source is restored to undo a deletion, and is then compacted beyond the standby's revision.
@@ -250,7 +250,7 @@ func TestStandbyStopsIfSourceGoesBackInTime(t *testing.T) {
 	require.EqualValues(t, 1, gauge(ctx, t, fresh, "kvd_standby_diverged"))
 	require.Len(t, must(to.Get(ctx, "precious", clientv3.WithRev(deleted-1))).Kvs, 1)
 	must(kvdpb.NewBackupAdminClient(to.ActiveConnection()).Flush(ctx, &kvdpb.BackupFlushRequest{}))
-	admin.run("backup", "restore", target, "--revision", fmt.Sprint(deleted), "-o", filepath.Join(t.TempDir(), "snapshot"))
+	admin.run("backup", "restore", target, "--rev", fmt.Sprint(deleted), "-o", filepath.Join(t.TempDir(), "snapshot"))
 }
 
 func TestTenantFollowsKvdFromContextWithRenewedCertificates(t *testing.T) {

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/feature/archive"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
@@ -25,8 +27,9 @@ func migrating(v *clusterstate.View) bool { return v.Standby() != nil && v.Stand
 func (a *Archiver) watchWhole(ctx context.Context, from int64, fn func([]*mvccpb.Event, int64) error) error {
 	passed := from - 1
 	return a.cfg.Watch(ctx, from, func(events []*mvccpb.Event, upto int64) error {
-		for {
-			changed, v := a.cfg.Changed(), a.cfg.View()
+		// Changed does not report each of a standby's revisions.
+		for delay := timeutil.NewBackoff(2*time.Millisecond, time.Second); ; {
+			v := a.cfg.View()
 			if v.Standby().GetFollower() == nil {
 				return fn(events, upto)
 			}
@@ -39,9 +42,7 @@ func (a *Archiver) watchWhole(ctx context.Context, from int64, fn func([]*mvccpb
 				return err
 			}
 			events = events[n:]
-			select {
-			case <-changed:
-			case <-ctx.Done():
+			if !delay.Wait(ctx) {
 				return ctx.Err()
 			}
 		}
