@@ -202,8 +202,11 @@ func TestUndoIntoEtcdReleasesWithTLSAndAuthentication(t *testing.T) {
 			for _, u.from = range [][]string{{"--from", backup}, u.from} {
 				out = u.undo("--namespace shop")
 				require.Equal(t, before, u.state("/registry/"))
-				u.follow(out, reverses)
+				out = u.follow(out, reverses)
 				require.Empty(t, u.state("/registry/"))
+				u.follow(out, reverses)
+				require.Equal(t, before, u.state("/registry/"))
+				u.commit(clientv3.OpDelete("/registry/", clientv3.WithPrefix()))
 			}
 		})
 	}
