@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -13,12 +14,13 @@ import (
 type Version struct {
 	Revision                        int64
 	deleted, terminating, encrypted bool
+	size                            int
 }
 
 // VersionOf summarizes a version of a key, which must include its value.
 func VersionOf(key []byte, v *kvdpb.HistoryVersion) Version {
 	o := cmp.Or(parseObject(key, v.Value), &object{})
-	return Version{Revision: v.Moment.GetRevision(), deleted: v.Deleted, terminating: o.deleting, encrypted: o.encrypted}
+	return Version{Revision: v.Moment.GetRevision(), deleted: v.Deleted, terminating: o.deleting, encrypted: o.encrypted, size: len(v.Value)}
 }
 
 // Versions iterates over the known versions of a key, newest first. It stops after an error.
@@ -75,25 +77,40 @@ func FindNamespaceDeletion(versions Versions, prefix []byte, namespace string) (
 	if !found.encrypted || err != nil && !errors.Is(err, ErrNoDeletion) {
 		return found, err
 	}
-	// An encrypted namespace does not show which write marked it for deletion. But Kubernetes then
-	// deletes its default service account for good, and only afterwards writes the namespace again.
-	account, accountErr := FindDeletion(versions, []byte(registry+"serviceaccounts/"+namespace+"/default"))
-	switch {
-	case errors.Is(accountErr, ErrNoDeletion) || accountErr == nil && account.Over && (err != nil || !found.Over):
-		return found, err
-	case accountErr != nil:
-		return found, accountErr
-	}
-	found = Deletion{Over: account.Over}
+	var newer []Version
 	for v, err := range versions(key) {
-		switch {
-		case err != nil:
+		if err != nil {
 			return found, err
-		case found.Began != 0 && !v.deleted:
-			return found, nil
-		case v.Revision <= account.Began:
-			found.Began = v.Revision
 		}
+		if v.deleted && v.Revision < found.Began {
+			break // the versions before this one belong to an earlier namespace
+		}
+		if n := len(newer); n >= 2 && beginsDeletion(v, newer[n-1], newer[n-2]) {
+			marked := newer[n-1]
+			canceled := slices.ContainsFunc(newer[:n-1], func(v Version) bool { return !v.deleted && v.size < marked.size+minConditionBytes })
+			if canceled && !found.Over {
+				break // the key was deleted later in another way
+			}
+			return Deletion{Began: marked.Revision, Over: canceled || found.Over && found.Began > marked.Revision}, nil
+		}
+		newer = append(newer, v)
 	}
-	return found, ErrDeletionTooOld
+	return found, err
+}
+
+const (
+	// maxMarkBytes is how much a deletion timestamp and the phase Terminating add to a namespace,
+	// including a cipher's padding.
+	maxMarkBytes = 64
+	// minConditionBytes is the least size of the five conditions in which the namespace controller
+	// reports the progress of a deletion.
+	minConditionBytes = 600
+)
+
+// beginsDeletion reports whether three consecutive versions of an encrypted namespace are the start
+// of its deletion. Only their sizes show that: the API server marks the namespace, and a few seconds
+// later the namespace controller adds its conditions.
+func beginsDeletion(active, marked, reported Version) bool {
+	mark := marked.size - active.size
+	return !active.deleted && mark >= 0 && mark <= maxMarkBytes && reported.size-marked.size >= minConditionBytes
 }

@@ -3,6 +3,7 @@ package history
 import (
 	"fmt"
 	"iter"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,10 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const (
-	shopKey    = "/registry/namespaces/shop"
-	accountKey = "/registry/serviceaccounts/shop/default"
-)
+const shopKey = "/registry/namespaces/shop"
 
 func encrypted(version int) string { return fmt.Sprint("k8s:enc:aescbc:v1:key1:", version) }
 
@@ -122,8 +120,10 @@ func TestUndoPlanNamesLostVolumes(t *testing.T) {
 }
 
 func TestFindNamespaceDeletion(t *testing.T) {
-	// Each letter is one revision, starting at 2. N writes the namespace, T writes it as
-	// terminating, and n deletes it. A writes its service account, and a deletes that.
+	// Each letter is one revision, starting at 2. N writes the namespace, and L adds a large label.
+	// T marks it for deletion, C adds the controller's conditions, and x deletes it.
+	plain := map[rune]string{'N': shopNamespace(), 'L': shopNamespace(), 'T': shopNamespace("deleting"), 'C': shopNamespace("deleting")}
+	sizes := map[rune]int{'N': 517, 'L': 1500, 'T': 533, 'C': 2000}
 	for _, test := range []struct {
 		steps      string
 		began      int64
@@ -131,28 +131,31 @@ func TestFindNamespaceDeletion(t *testing.T) {
 		err        error
 		encryptErr error
 	}{
-		{steps: "NANTaTTn", began: 5},
-		{steps: "NATa", began: 4},
-		{steps: "NAT", began: 4, encryptErr: ErrNoDeletion},
-		{steps: "NATaTnNATaTn", began: 10},
-		{steps: "NATaTnNA", began: 4, over: true},
-		{steps: "NATaNATaTn", began: 8},
-		{steps: "NANn", began: 5},
-		{steps: "NANaAN", err: ErrNoDeletion},
+		{steps: "NNTCCx", began: 4},
+		{steps: "NTC", began: 3},
+		{steps: "NT", began: 3, encryptErr: ErrNoDeletion},
+		{steps: "NTCxNTCx", began: 7},
+		{steps: "NTCxL", began: 3, over: true},
+		{steps: "NTCxNTC", began: 7},
+		{steps: "NTCN", began: 3, over: true},
+		{steps: "NTCNTCx", began: 6},
+		{steps: "NTCNx", began: 6},
+		{steps: "NTCxNx", began: 7},
+		{steps: "NNx", began: 4},
+		{steps: "NLN", err: ErrNoDeletion},
 		{steps: "", err: ErrNoDeletion},
-		{steps: "ATaTn", err: ErrDeletionTooOld},
+		{steps: "TC", err: ErrDeletionTooOld, encryptErr: ErrNoDeletion},
 	} {
 		for _, encrypt := range []bool{false, true} {
 			m := undotest.New()
-			for i, step := range test.steps {
-				key := map[bool]string{true: accountKey, false: shopKey}[step == 'A' || step == 'a']
-				switch value := map[rune]string{'N': shopNamespace(), 'T': shopNamespace("deleting"), 'A': "account"}[step]; {
-				case value == "":
-					m.Delete(key)
+			for _, step := range test.steps {
+				switch {
+				case step == 'x':
+					m.Delete(shopKey)
 				case encrypt:
-					m.Put(key, encrypted(i), 0)
+					m.Put(shopKey, encrypted(1)+strings.Repeat(".", sizes[step]), 0)
 				default:
-					m.Put(key, value, 0)
+					m.Put(shopKey, plain[step], 0)
 				}
 			}
 			versions := func(key []byte) iter.Seq2[Version, error] {

@@ -31,6 +31,14 @@ func (u *undoRun) runFromBackup(ctx context.Context, client *clientv3.Client) (e
 	}
 	u.backup.IntoTenant = true
 	b, wanted, err := u.backup.Resolve(ctx, u.from, string(u.cluster), archive.Point{Time: at, Revision: u.req.To}, u.messages)
+	_, probe := u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
+	intoEtcd := status.Code(probe) == codes.Unimplemented || u.reverses != 0
+	if err != nil && b != nil && intoEtcd {
+		// The revisions after the end of the backup are read from etcd.
+		if newest, failed := b.Resolve(ctx, archive.Point{}); failed == nil && newest.Revision < u.req.To {
+			wanted, err = archive.Wanted{From: newest.From, Catalog: newest.Catalog, Revision: u.req.To}, nil
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -46,7 +54,7 @@ func (u *undoRun) runFromBackup(ctx context.Context, client *clientv3.Client) (e
 	if !at.IsZero() {
 		u.understood = output.FormatTime(at)
 	}
-	if _, err := u.history.Reach(ctx, &kvdpb.HistoryReachRequest{}); status.Code(err) == codes.Unimplemented || u.reverses != 0 {
+	if intoEtcd {
 		return u.runFromBackupIntoEtcd(ctx, client, wanted)
 	}
 	until, err := u.untilInBackup(ctx, wanted)

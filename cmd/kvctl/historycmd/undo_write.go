@@ -80,7 +80,8 @@ func (w *undoWriter) round(ctx context.Context) error {
 		m.First, m.Last = cmp.Or(before.First, m.First), max(before.Last, m.Last)
 		w.total = m
 		if w.racing && w.req.DeletedOnly {
-			m.Left = nil // the next round plans these keys again
+			// The next round plans the terminating objects again.
+			m.Left = slices.DeleteFunc(m.Left, func(d *kvdpb.UndoDifference) bool { return d.Change == kvdpb.UndoDifference_CHANGED })
 		}
 		activity.From(ctx).Count("Writing keys", m.Written, m.Total)
 		if w.asJSON {
