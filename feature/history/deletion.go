@@ -108,8 +108,8 @@ const (
 )
 
 // beginsDeletion reports whether three consecutive versions of an encrypted namespace are the start
-// of its deletion. Only their sizes show that: the API server marks the namespace, and a few seconds
-// later the namespace controller adds its conditions.
+// of its deletion. Only their sizes show that: the API server marks the namespace, and a few
+// seconds later the namespace controller adds its conditions.
 func beginsDeletion(active, marked, reported Version) bool {
 	mark := marked.size - active.size
 	return !active.deleted && mark >= 0 && mark <= maxMarkBytes && reported.size-marked.size >= minConditionBytes

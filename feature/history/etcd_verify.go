@@ -38,8 +38,8 @@ func (e *Etcd) Verify(ctx context.Context, req Request) error {
 		equal, err = e.compare(ctx, req, resp.Header.GetRevision())
 	}
 	if err == nil && equal == 0 && !(exact && e.Copy.Source != 0) {
-		return fmt.Errorf("cannot verify that the history in --from belongs to this cluster: no key is unchanged since its revision %d. "+
-			"Use a standby that is up to date, or restore the backup", e.Copy.Newest)
+		return fmt.Errorf("cannot verify that the history in --from belongs to this cluster: no key that you can read is unchanged since revision %d. "+
+			"Use the root role and a standby that is up to date, or restore the backup", e.Copy.Newest)
 	}
 	return err
 }

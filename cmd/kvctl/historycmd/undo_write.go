@@ -53,6 +53,9 @@ func (u *undoRun) write(ctx context.Context, plan *kvdpb.UndoPlan, racing bool) 
 	if err == nil && racing {
 		err = w.outlastDeletion(ctx)
 	}
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
+		err = errors.New("the undo was interrupted")
+	}
 	switch {
 	case err != nil && (w.total.First != 0 || u.etcd != nil && u.etcd.begun != 0):
 		tracker.SetOutcome("") // the error is more precise
