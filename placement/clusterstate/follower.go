@@ -96,9 +96,8 @@ func (s *State) advanceFollower(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult 
 		return s.standbyResult()
 	}
 	// As on other clusters, the last revision of each second gets a timestamp.
-	if newest, _ := s.times.Newest(); last > newest.Revision && next.ArrivedMs != 0 && next.ArrivedMs/1000 != c.AtMs/1000 &&
-		len(s.times.blocks) < maxTimeBlocks/2 {
-		s.addTimestamp(PointInTime{last, next.ArrivedMs})
+	if next.ArrivedMs/1000 != c.AtMs/1000 && len(s.times.blocks) < maxTimeBlocks/2 {
+		s.dateArrival(next)
 	}
 	s.WindowEnd, next.Copied, next.ArrivedMs = c.To+1, 0, c.AtMs
 	s.standby, s.dirty.meta = next, true
@@ -114,6 +113,13 @@ func (s *State) advanceFollower(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult 
 	}
 	s.setStandby(next)
 	return s.standbyResult()
+}
+
+// dateArrival records the timestamp of the standby's revision.
+func (s *State) dateArrival(b *kvdpb.Standby) {
+	if newest, _ := s.times.Newest(); s.WindowEnd-1 > newest.Revision && b.ArrivedMs != 0 {
+		s.addTimestamp(PointInTime{s.WindowEnd - 1, b.ArrivedMs})
+	}
 }
 
 // CurrentGap returns the gap that has not ended, or nil.
@@ -146,7 +152,9 @@ func (s *State) recordGap(next *kvdpb.Standby, c *kvdpb.StandbyGap) *kvdpb.Place
 	case c.UntilMs == 0 && g == nil:
 		next.Gaps = append(next.Gaps, &kvdpb.StandbyGap{After: c.After, FromMs: c.FromMs})
 	case c.UntilMs != 0 && g != nil && s.WindowEnd > next.Exact:
-		g.Until, g.UntilMs, g.FromMs = s.WindowEnd-1, max(c.UntilMs, g.FromMs), min(c.UntilMs, g.FromMs) // a clock may have been set back
+		// The times are ordered, even if a clock was set back.
+		g.Until, g.UntilMs, g.FromMs = s.WindowEnd-1, max(c.UntilMs, next.ArrivedMs, g.FromMs), min(c.UntilMs, g.FromMs)
+		s.dateArrival(next) // otherwise the rest of this second would resolve to the revision before the gap
 		if g.FromMs != 0 && g.LastLost == 0 && (g.Until == g.After || g.UntilMs-g.FromMs < minGapMillis) {
 			next.Gaps = next.Gaps[:len(next.Gaps)-1]
 		}

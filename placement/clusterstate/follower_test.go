@@ -85,6 +85,15 @@ func TestSecondCopyKeepsLastExactRevisionReadable(t *testing.T) {
 	require.EqualValues(t, 20, f.view().HistoryFloor(), "lost revisions stay unreadable after the cutover")
 }
 
+func TestTimeRightAfterGapResolvesToRevisionThatEndedIt(t *testing.T) {
+	f := newFollowed(t)
+	f.gap(&kvdpb.StandbyGap{After: 10, FromMs: 101_000})
+	f.advance(20, 200)
+	f.gap(&kvdpb.StandbyGap{UntilMs: 200_100})
+	f.advance(21, 200)
+	require.Equal(t, []PointInTime{{20, 200_000}}, f.view().At(200_200, 300_000))
+}
+
 func TestHistoryFloorSkipsLostRevisions(t *testing.T) {
 	f := newFollowed(t)
 	want(t, none, do(f.State, copyFrom(1, 20)))
