@@ -25,8 +25,8 @@ import (
 const (
 	// externalTimeout is how long kvctl may hold the standby's session without a sign of life.
 	externalTimeout = 30 * time.Second
-	// The pause after a failed attempt grows up to reconnectMax, or up to recopyMax if the attempt
-	// has downloaded a snapshot.
+	// reconnectMax is the longest pause after a failed attempt. recopyMax is the longest pause between
+	// snapshots of the source that did not make the standby current.
 	reconnectMax = 5 * time.Second
 	recopyMax    = time.Minute
 )
@@ -63,9 +63,11 @@ type Follower struct {
 		// known to be current since then, or zero.
 		began, current time.Time
 		// heard is when the source last responded, or the copy advanced.
-		heard     time.Time
-		err       error
+		heard time.Time
+		err   error
+		// snapshots counts all downloads, and futile those since the standby was current.
 		snapshots int64
+		futile    int
 	}
 }
 
@@ -149,8 +151,7 @@ func (f *Follower) takeOver(ctx context.Context, b *kvdpb.Standby, cluster uint6
 // credentials again.
 func (f *Follower) follow(ctx context.Context, cluster uint64, follower *kvdpb.StandbyFollower) {
 	lag := &client.LagMeter{}
-	for failures := 0; ctx.Err() == nil; failures++ {
-		began, snapshots, limit := time.Now(), f.Report().GetSnapshots(), reconnectMax
+	for delay := timeutil.NewBackoff(time.Second, reconnectMax); ctx.Err() == nil; delay.Wait(ctx) {
 		switch err := asDifference(f.attempt(ctx, cluster, follower, lag)); {
 		case client.Diverged(err):
 			f.cfg.Logger.Error("stopping the standby, because it has diverged from its source", zap.Error(err))
@@ -159,13 +160,6 @@ func (f *Follower) follow(ctx context.Context, cluster uint64, follower *kvdpb.S
 			f.failed(ctx, err)
 			f.failed(ctx, f.beginGap(ctx, follower, lag.Current))
 		}
-		if lag.Current.At.After(began) && time.Since(began) > recopyMax {
-			failures = 0
-		}
-		if f.Report().GetSnapshots() != snapshots {
-			limit = recopyMax
-		}
-		timeutil.Sleep(ctx, timeutil.BackoffDelay(time.Second, limit, failures))
 	}
 }
 
@@ -214,9 +208,15 @@ func (f *Follower) attempt(ctx context.Context, cluster uint64, follower *kvdpb.
 	return group.Wait()
 }
 
+// awaitSnapshot keeps a copy that fails again and again from loading the source.
 func (f *Follower) awaitSnapshot(ctx context.Context) (done func(), err error) {
+	var futile int
+	f.locked(func() { futile = f.mu.futile })
+	if futile > 1 && !timeutil.Sleep(ctx, timeutil.BackoffDelay(time.Second, recopyMax, futile-2)) {
+		return nil, context.Cause(ctx)
+	}
 	if done, err = f.own.AwaitTurn(ctx); err == nil {
-		f.locked(func() { f.mu.snapshots++ })
+		f.locked(func() { f.mu.snapshots, f.mu.futile = f.mu.snapshots+1, f.mu.futile+1 })
 	}
 	return done, err
 }

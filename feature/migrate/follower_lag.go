@@ -74,7 +74,7 @@ func (f *Follower) judge(ctx context.Context, checked bool, follower *kvdpb.Stan
 	current := time.Since(lag.Current.At) <= toleratedLag
 	f.locked(func() {
 		if f.mu.current = lag.Current.At; current {
-			f.mu.err = nil
+			f.mu.err, f.mu.futile = nil, 0
 		}
 	})
 	if !current || clusterstate.CurrentGap(f.view().Standby().GetGaps()) == nil {

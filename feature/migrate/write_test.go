@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -263,4 +264,17 @@ func TestStandbyAppliesCompactionsOfItsSourceCluster(t *testing.T) {
 	require.Zero(t, send(&kvdpb.StandbyWrite{Events: at(2, 3, 4), Upto: 9}))
 	require.Zero(t, send(&kvdpb.StandbyWrite{Compacted: 10}), "not reached yet")
 	require.EqualValues(t, 4, send(&kvdpb.StandbyWrite{Compacted: 4}))
+}
+
+func TestFullStandbyAcceptsOnlyDeletes(t *testing.T) {
+	s := newFake(t).service()
+	s.cfg.CheckSpace = func(context.Context, int) error { return rpctypes.ErrGRPCNoSpace }
+	beginSession(t, s, 1)
+	write := func(events []*kvdpb.HistoryEvent) error {
+		return s.Write(&call{ctx: t.Context(), parts: []*kvdpb.StandbyWrite{{Session: 1, After: 1, Events: events, Upto: 2}}})
+	}
+	events := at(2)
+	require.ErrorIs(t, write(events), rpctypes.ErrGRPCNoSpace)
+	events[0].Deleted = true
+	require.NoError(t, write(events))
 }

@@ -105,12 +105,22 @@ func (x *following) episode() {
 			x.standby.setLinks(victim, x.standby.others(victim), whole.Link{Cut: true}, whole.Link{Cut: true})
 		},
 		"source-cut": func() { x.setSourceLink(whole.Link{Cut: true}) },
+		"kvctl-vanishes": func() {
+			x.until(recoveryTimeout, "taking over the session", func(ctx context.Context) error {
+				admin := kvdpb.NewStandbyAdminClient(victim.cli.ActiveConnection())
+				now, err := admin.Status(ctx, &kvdpb.StandbyStatusRequest{})
+				if err == nil {
+					_, err = admin.Follow(ctx, &kvdpb.StandbyFollow{Source: now.Standby.Source, Name: now.Standby.Name, Feeder: 1})
+				}
+				return err
+			})
+		},
 		"source-killed": func() {
 			x.source.Kill()
 			x.awaitReady("after a crash of the source")
 		},
 	}
-	name := pick(x.rng, []string{"kill", "power-off", "pause", "partition", "source-cut", "source-cut", "source-killed"})
+	name := pick(x.rng, []string{"kill", "power-off", "pause", "partition", "source-cut", "source-cut", "source-killed", "kvctl-vanishes"})
 	x.Note("FAULT %s (%s)", name, victim.Name)
 	faults[name]()
 	x.changeFor(pick(x.rng, []time.Duration{time.Second, 3 * time.Second, 12 * time.Second}))
