@@ -124,7 +124,7 @@ function When({ choice, history, change }: Form & { history: Reach | undefined }
 function Options({ choice, change }: Form) {
   return (
     <>
-      <label class="check"><input type="checkbox" checked={choice.deletedOnly} onChange={event => change({ deletedOnly: event.currentTarget.checked })} /> Only restore deleted keys; do not change or delete existing keys</label>
+      <label class="check"><input type="checkbox" checked={choice.deletedOnly} onChange={event => change({ deletedOnly: event.currentTarget.checked })} /> Only restore deleted keys, and Kubernetes objects that are being deleted</label>
       <label class="check"><input type="checkbox" checked={choice.withoutLease} onChange={event => change({ withoutLease: event.currentTarget.checked })} /> Also restore keys whose lease has expired, without a lease</label>
       <label class="check"><input type="checkbox" checked={choice.withLeased} onChange={event => change({ withLeased: event.currentTarget.checked })} /> Also change and delete keys that have a live lease; this can free a held lock</label>
       <details>
