@@ -77,7 +77,7 @@ func (l *slowLog) done(ctx context.Context, c slowCall) {
 		return
 	}
 	remote := "No remote client info."
-	if p, ok := peer.FromContext(ctx); ok {
+	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil { // a member's own calls have no address
 		remote = p.Addr.String()
 	}
 	fields := []zap.Field{

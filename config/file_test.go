@@ -266,7 +266,7 @@ func TestUnknownSecuritySettingsInFileAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"ca-file: x":                            "kvd.yaml:1: unknown key ca-file: did you mean trusted-ca-file?",
 		"peer-transport-security: {ca-file: x}": "kvd.yaml:1: unknown key peer-transport-security.ca-file: did you mean trusted-ca-file?",
-		"password-file: /etc/kvd/password":      "kvd.yaml:1: unknown key password-file: did you mean auth-bootstrap-password-file?",
+		"password-file: /etc/kvd/password":      "kvd.yaml:1: unknown key password-file: did you mean standby-password-file?",
 		"admin-password: x": "kvd.yaml:1: unknown key admin-password, which looks like a security setting: " +
 			"did you mean ",
 		"enableAuth: true":                                  "unknown key enableAuth, which looks like a security setting",

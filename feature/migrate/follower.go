@@ -25,16 +25,16 @@ import (
 const (
 	// externalTimeout is how long kvctl may hold the standby's session without a sign of life.
 	externalTimeout = 30 * time.Second
-	// reconnectMax is the longest pause after a failed attempt. recopyMax is the longest pause between
-	// snapshots of the source that did not make the standby current.
+	// reconnectMax is the longest pause after a failed attempt. recopyMax is the longest pause
+	// between snapshots of the source that did not make the standby current.
 	reconnectMax = 5 * time.Second
 	recopyMax    = time.Minute
 )
 
 // FollowerConfig configures a Follower.
 type FollowerConfig struct {
-	// Leads reports whether this member runs the sequencer. Changed returns a channel that is closed
-	// when the sequencer or the standby's session may have changed.
+	// Leads reports whether this member runs the sequencer. Changed returns a channel that is
+	// closed when the sequencer or the standby's session may have changed.
 	Leads   func() bool
 	Changed func() <-chan struct{}
 	// Conn returns an in-process connection to this member, with an administrator's permissions.

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// The leader compares all keys every verifyEvery, and after a gap if the last comparison is older
-	// than reverifyAfter. It is active for verifyShare of the time.
+	// The leader compares all keys every verifyEvery, and after a gap if the last comparison is
+	// older than reverifyAfter. It is active for verifyShare of the time.
 	verifyEvery   = 24 * time.Hour
 	reverifyAfter = 10 * time.Minute
 	verifyShare   = 0.1

@@ -73,7 +73,8 @@ func (f *Follower) judge(ctx context.Context, checked bool, follower *kvdpb.Stan
 	lag.Reach(f.view().WindowEnd - 1)
 	current := time.Since(lag.Current.At) <= toleratedLag
 	f.locked(func() {
-		if f.mu.current = lag.Current.At; current {
+		f.mu.current = lag.Current.At
+		if current {
 			f.mu.err, f.mu.futile = nil, 0
 		}
 	})

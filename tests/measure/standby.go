@@ -34,7 +34,8 @@ const cpuNoise = 1.05
 // standby measures a standby's lag at etcd's peak write rate, the CPU time that it costs etcd
 // compared with one watcher of all keys, and the CPU use of many idle standbys.
 func standby(opts *cluster.Options) func(context.Context) error {
-	r := &standbyRun{idleOptions: idleFlags(90*time.Second, 30*time.Second), kvctl: adminFlags(opts, 1)}
+	r := &standbyRun{idleOptions: idleFlags(90*time.Second, 30*time.Second), kvctl: flag.String("kvctl", "bin/kvctl", "the kvctl `binary`")}
+	flag.IntVar(&opts.Members, "members", 1, "number of the standby's members")
 	flag.StringVar(&r.etcd.Binary, "etcd", ".tools/etcd/3.6/etcd", "the etcd `binary`")
 	flag.IntVar(&r.clients, "clients", 256, "number of clients that write at the peak rate")
 	flag.IntVar(&r.rate, "rate", 1000, "puts per second while the source's CPU time is measured")

@@ -25,6 +25,9 @@ import (
 
 // This file tests standbys whose members follow the source themselves.
 
+// allSlow makes a member log its replicator's in-process calls as slow requests.
+const allSlow = "--warning-unary-request-duration=1ns"
+
 // operator runs kvctl against a standby.
 type operator struct {
 	t     *testing.T
@@ -88,7 +91,8 @@ func TestEtcdReleasesGetHistoryAndBackupFromStandby(t *testing.T) {
 			ctx, dir := testContext(t), t.TempDir()
 			certs := must(cluster.NewCerts(dir))
 			old := testcluster.Start(t, cluster.Options{Binary: etcd, ClientTLS: certs, Args: []string{"--bcrypt-cost=4"}})
-			testcluster.EnableAuth(t, testcluster.Client(t, old), "secret", testcluster.User{Name: "app", Password: "app", Role: "app", Read: [2]string{"app/", "app0"}})
+			reader := testcluster.User{Name: "app", Password: "app", Role: "app", Read: [2]string{"app/", "app0"}}
+			testcluster.EnableAuth(t, testcluster.Client(t, old), "secret", reader)
 			from := testcluster.As(t, old, "root", "secret")
 			must(from.Put(ctx, "app/config", "good"))
 			must(from.Put(ctx, "private", "1"))
@@ -224,7 +228,7 @@ func TestStandbyStopsIfSourceGoesBackInTime(t *testing.T) {
 	require.NoError(t, member.Stop(ctx))
 	require.NoError(t, os.CopyFS(image, os.DirFS(member.DataDir)))
 	require.NoError(t, member.Restart(ctx))
-	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--standby-of=" + line.URL}})
+	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--standby-of=" + line.URL, allSlow}})
 	to, admin, target := connect(t, fresh.Endpoints()...), operator{t, fresh, nil}, "file://"+t.TempDir()
 	awaitCurrent(t, to, 2)
 	admin.run("backup", "start", target)
@@ -263,7 +267,7 @@ func TestTenantFollowsKvdFromContextWithRenewedCertificates(t *testing.T) {
 	contexts := writeFile(t, filepath.Join(dir, "contexts.yaml"), fmt.Sprintf(
 		"contexts:\n  prod: {endpoints: %[1]q, cacert: ca.crt, cert: client.crt, key: client.key}\n  untrusted: {endpoints: %[1]q}\n", old.Endpoints()[0]))
 	host := start(ctx, t, cluster.Options{
-		Binary: binaries.kvd, Args: []string{"--standby-contexts-file=" + contexts, "--tenant-domain=" + cluster.TenantDomain},
+		Binary: binaries.kvd, Args: []string{"--standby-contexts-file=" + contexts, "--tenant-domain=" + cluster.TenantDomain, allSlow},
 	})
 	admin, tenant := operator{t, host, nil}, operator{t, host, []string{"--tenant=a"}}
 	admin.run("tenant", "create", "a")

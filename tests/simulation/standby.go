@@ -184,7 +184,8 @@ func (x *following) change() {
 	var ops []clientv3.Op
 	for _, i := range x.rng.Perm(9)[:1+x.rng.IntN(3)] {
 		key, value := fmt.Sprint("k", i), fmt.Sprint(x.rng.Int64())
-		ops = append(ops, pick(x.rng, []clientv3.Op{clientv3.OpPut(key, value), clientv3.OpPut(key, value, clientv3.WithLease(x.lease)), clientv3.OpDelete(key)}))
+		leased := clientv3.OpPut(key, value, clientv3.WithLease(x.lease))
+		ops = append(ops, pick(x.rng, []clientv3.Op{clientv3.OpPut(key, value), leased, clientv3.OpDelete(key)}))
 	}
 	x.write(ops...)
 }

@@ -48,7 +48,8 @@ type seenState struct {
 
 // read adds the events up to a write.
 func (m *sourceModel) read(ctx context.Context, source *clientv3.Client, w sourceWrite) error {
-	if m.newest = w.revision; m.frozen {
+	m.newest = w.revision
+	if m.frozen {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -88,7 +89,8 @@ func (m *sourceModel) at(revision int64) []string {
 		if e.Kv.ModRevision > revision {
 			break
 		}
-		if keys[string(e.Kv.Key)] = e.Kv; e.Type == mvccpb.Event_DELETE {
+		keys[string(e.Kv.Key)] = e.Kv
+		if e.Type == mvccpb.Event_DELETE {
 			delete(keys, string(e.Kv.Key))
 		}
 	}

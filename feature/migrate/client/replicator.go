@@ -174,7 +174,7 @@ const (
 	pauseFirst = 20 * time.Millisecond
 	pauseMax   = time.Second
 	// leasesEvery and usersEvery are how often the source's leases and users are checked for
-	// changes. A member, which may follow many idle sources, checks the leases as rarely as the users.
+	// changes. A member may follow many idle sources, so it uses usersEvery for both.
 	leasesEvery = time.Second
 	usersEvery  = 5 * time.Second
 )

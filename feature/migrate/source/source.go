@@ -33,8 +33,8 @@ type Config struct {
 	OnTrouble func(error)
 	// ProgressInterval, if not 0, is how often Follow requests progress on an idle stream.
 	ProgressInterval time.Duration
-	// AwaitSnapshot, if set, blocks until a temporary snapshot may be downloaded. done is called when
-	// the snapshot has been removed.
+	// AwaitSnapshot, if set, blocks until a temporary snapshot may be downloaded. done is called
+	// when the snapshot has been removed.
 	AwaitSnapshot func(context.Context) (done func(), err error)
 }
 

@@ -15,7 +15,7 @@ function describe(gap: StandbyGap): string {
 }
 
 /** Standby names a standby's source. If the members follow it, it also shows the lag, the restorable window and the latest gaps. */
-export function Standby({ source, report }: { source: string, report?: StandbyReport }) {
+export function Standby({ source, report }: { source: string, report: StandbyReport | undefined }) {
   const lag = Number(report?.lag_ms ?? 0)
   return (
     <div class="standby">
