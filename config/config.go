@@ -136,6 +136,8 @@ type Config struct {
 
 	// Tenants configures how clients reach tenants on this member.
 	Tenants Tenants
+	// Standby configures the connections to the sources of standbys.
+	Standby Standby
 	// Zone is the member's failure domain, or empty.
 	Zone string
 	// KubernetesStatefulSet names the stateful set whose pod this member runs in.

@@ -60,12 +60,12 @@ func (h *historyKeeper) run() {
 			continue
 		}
 		if !h.keep(v) {
-			// Every revision has a timestamp, so sleep. Assigning the next revision makes the
-			// sequencer renew its lease, and the renewal wakes this loop.
+			// Every revision has a timestamp, so sleep. The sequencer wakes this loop when it has
+			// new timestamps.
 			select {
 			case <-h.ctx.Done():
 				return
-			case <-h.sequencing.renewed:
+			case <-h.sequencing.stamped:
 			case <-changed:
 			case <-timer.in(max(floorInterval-timestampInterval-time.Since(h.forgotten), 1)):
 			}

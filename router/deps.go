@@ -171,6 +171,8 @@ type Config struct {
 	// Oldest returns the oldest revision that replicas keep (the history floor), which may be below
 	// the compaction revision.
 	Oldest func() int64
+	// Lost, if set, reports whether a retained revision is missing in the history of a standby.
+	Lost func(revision int64) bool
 	// Compacted returns the compaction revision that this member has applied. Forget makes the
 	// replicas discard the history below a compacted revision.
 	Compacted func() int64

@@ -56,6 +56,7 @@ type service struct {
 	usage     *usage.Recorder
 	insight   *diagnostics.Insight
 	limits    *rateLimits
+	follower  *migrate.Follower
 	// periodic are the periodic loops of all features.
 	periodic []feature.Loop
 }
@@ -81,9 +82,10 @@ func openService(of *cluster.Cluster, hosted hostComponents) (c *service, err er
 	}
 	c.openLimits()
 	c.openInsight()
+	c.openStandby(r)
 	c.clusterHealth = openHealth(of, healthSources{
 		Storage: c.storage, Usage: c.usage, Backup: c.backups.Archiver.Describe, Tenants: hosted.Tenants, HostAlarms: r.hostAlarms,
-		Unchecked: c.integrity.Unchecked,
+		Unchecked: c.integrity.Unchecked, Standby: c.follower.Report,
 	})
 	if err := c.openAPI(r); err != nil {
 		return nil, err
@@ -125,6 +127,7 @@ func (c *service) Serve() error {
 	for _, loop := range c.periodic {
 		c.Go(loop)
 	}
+	c.Go(c.follower.Run)
 	return nil
 }
 

@@ -100,6 +100,7 @@ const (
 	//   - Votes confirm the sequencer, and a new sequencer waits for no lease of its predecessor.
 	//   - A member tells the others if its disk hangs.
 	//   - A migration's fence changes the auth version.
+	//   - A standby's members can follow its source themselves, and record its gaps.
 	Level11
 
 	// Oldest is the lowest compatibility level at which this build serves. It is the highest level

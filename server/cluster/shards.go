@@ -35,7 +35,7 @@ func (c *Cluster) openShards() (err error) {
 		Mesh: c.Mesh, RequestConn: c.QueryConn, Connected: c.connected, Near: state.zoneReplicas, Quarantined: c.Quarantined,
 		Members: func() []*kvdpb.Member { return state.View().Members }, Report: c.Reports.Request,
 		AuthOff: c.Auth.Off, NoCapacity: capacity.localRefusal, Standby: state.standby,
-		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
+		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted, Lost: state.lost,
 		Forget: c.Forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
 		OwnerLearned: func(id uint64) { c.Hub.OwnerChanged(id) }, Superseded: c.replicas.superseded,
 		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
@@ -132,6 +132,8 @@ func (p placementView) compactRevision() int64 { return p.View().CompactRevision
 func (p placementView) compactedBefore(revision int64) int64 {
 	return p.View().CompactedBefore(revision)
 }
+
+func (p placementView) lost(revision int64) bool { return p.View().Lost(revision) }
 
 func (p placementView) standby() bool { return p.View().Standby() != nil }
 

@@ -37,6 +37,7 @@ var commands = []command{
 	{"pods", "disk space, memory and put rate of one member that stores Kubernetes pods", storePods},
 	{"soak", "rounds of random faults with a checked history", soak},
 	{"splits", "how long splits delay watch events", splits},
+	{"standby", "a standby's lag, its load on etcd, and the cost of 100 idle standbys", standby},
 }
 
 func main() {
