@@ -29,7 +29,7 @@ func TestEveryEtcdctlCommandExists(t *testing.T) {
 		delete(mounted, name)
 	}
 	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "events": true, "heat": true, "history": true, "limit": true,
-		"migrate": true, "recover": true, "shard": true, "slow": true, "space": true, "status": true, "support-bundle": true,
+		"migrate": true, "recover": true, "shard": true, "slow": true, "space": true, "standby": true, "status": true, "support-bundle": true,
 		"adopt": true, "cert": true, "context": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 

@@ -101,7 +101,7 @@ func tenantUses() map[string]tenantUse {
 		"": `alarm disarm, alarm list, auth disable, auth enable, auth status, backup snapshot, backup status, backup stop, backup verify,
 			check perf, cluster settings, cluster settings list, cluster versions, defrag, downgrade cancel, endpoint hashkv, endpoint health,
 			endpoint status, events, heat, lease list, lease status, limit list, member list, role list, shard list, shard rebalance, slow, space,
-			status, support-bundle, tree, txn, user list`,
+			standby start, standby status, standby stop, standby verify, status, support-bundle, tree, txn, user list`,
 		"1": `cluster settings reset, compaction, del, get, get --rev=1, history, lease grant, lease revoke, lease timetolive, limit remove, lock,
 			member promote, member remove, member safe-to-stop, move-leader, role add, role delete, role get, shard cancel, shard merge,
 			shard rebuild, shard show, shard split, snapshot save, user delete, user get, watch`,

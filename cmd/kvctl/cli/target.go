@@ -315,7 +315,7 @@ func noteHostCommand(cmd *cobra.Command, tenant tenantChoice) {
 
 // suggesting lists the commands and command groups whose output suggests further commands to run.
 var suggesting = []string{
-	"auth apply", "backup", "member remove", "member safe-to-stop", "migrate", "shard move", "status",
+	"auth apply", "backup", "member remove", "member safe-to-stop", "migrate", "shard move", "standby", "status",
 	"tenant apply", "tenant delete", "tenant restore", "undo",
 }
 
