@@ -30,10 +30,11 @@ release: ## Build packages, archives and, with podman, images for amd64 and arm6
 	$(if $(HAS_PODMAN),,@echo "Warning: $(DIST) has no container images, because podman is not installed." >&2)
 
 .PHONY: manual
-manual: ## Write man pages and shell completions to .tools/release/manual.
+manual: ## Write man pages, shell completions and the packaged manual to .tools/release/manual.
 	rm -rf $(WORK)/manual
 	SOURCE_DATE_EPOCH=$(MADE_AT) go test -count=1 ./config ./cmd/kvctl -run '^TestManual$$' -args -manual $(CURDIR)/$(WORK)/manual
 	gzip -n9 $(WORK)/manual/man/*
+	packaging/manual.sh $(WORK)/manual/doc
 
 tree-%:
 	mkdir -p $(WORK)/linux-$*/data
@@ -50,8 +51,8 @@ packages-%: tree-% manual $(TOOLS)/nfpm
 archive-%: NAME = kvd-$(RELEASE)-linux-$*
 archive-%: tree-% manual $(TOOLS)/cyclonedx-gomod
 	rm -rf $(WORK)/$(NAME) && mkdir -p $(WORK)/$(NAME)
-	cp -r $(WORK)/linux-$*/kvd $(WORK)/linux-$*/kvctl $(WORK)/manual/man $(WORK)/manual/completions \
-	  README.md CHANGELOG.md SECURITY.md LICENSE docs packaging/package/{kvd.yaml,etcd-dropin.conf} packaging/image/{compose.yaml,Dockerfile} $(WORK)/$(NAME)
+	cp -r $(WORK)/linux-$*/kvd $(WORK)/linux-$*/kvctl $(WORK)/manual/man $(WORK)/manual/completions $(WORK)/manual/doc/* \
+	  packaging/monitoring/kvd-{alerts.yaml,dashboard.json} packaging/package/{kvd.yaml,etcd-dropin.conf} packaging/image/{compose.yaml,Dockerfile} $(WORK)/$(NAME)
 	$(PACK) -C $(WORK) -c $(NAME) | gzip -n9 > $(DIST)/$(NAME).tar.gz
 	for program in kvd kvctl; do \
 	  $(TOOLS)/cyclonedx-gomod bin -json -std -noserial -notimestamp -version $(RELEASE) \

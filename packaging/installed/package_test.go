@@ -3,6 +3,7 @@ package installed
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +35,24 @@ func TestDebianPackageCanBeInstalledUpgradedAndRemoved(t *testing.T) {
 			`. /usr/share/bash-completion/completions/kvd; COMP_WORDS=(kvd --data-d) COMP_CWORD=1; _kvd; echo "${COMPREPLY[@]}"`))
 		m.must("test", "-s", "/usr/share/man/man8/kvd.8.gz", "-a", "-s", "/usr/share/man/man1/kvctl-put.1.gz")
 		m.must("test", "-s", "/usr/share/doc/kvd/docs/recovery.md", "-a", "-s", "/usr/share/doc/kvd/CHANGELOG.md")
+		m.must("test", "-s", "/usr/share/kvd/kvd-alerts.yaml", "-a", "-s", "/usr/share/kvd/kvd-dashboard.json")
+	})
+
+	t.Run("manual has no dead links", func(t *testing.T) {
+		link, checked := regexp.MustCompile(`\]\(([^):#]+)[#)]`), 0
+		for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+			pages, err := filepath.Glob(filepath.Join(m.root, "usr/share/doc/kvd", pattern))
+			require.NoError(t, err)
+			for _, page := range pages {
+				text, err := os.ReadFile(page)
+				require.NoError(t, err)
+				for _, match := range link.FindAllStringSubmatch(string(text), -1) {
+					require.FileExists(t, filepath.Join(filepath.Dir(page), match[1]), "a link in %s", page)
+					checked++
+				}
+			}
+		}
+		require.NotZero(t, checked)
 	})
 
 	t.Run("crash", func(t *testing.T) {

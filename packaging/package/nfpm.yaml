@@ -28,11 +28,9 @@ contents:
   - {src: packaging/package/kvd.yaml, dst: /etc/kvd/kvd.yaml, type: config|noreplace, file_info: {mode: 0644}}
   - {src: packaging/package/copyright, dst: /usr/share/doc/kvd/copyright, packager: deb, file_info: {mode: 0644}}
   # Error messages and alerts cite pages such as docs/recovery.md.
-  - {src: "docs/*.md", dst: /usr/share/doc/kvd/docs/, file_info: {mode: 0644}}
-  - {src: "docs/internals/*.md", dst: /usr/share/doc/kvd/docs/internals/, file_info: {mode: 0644}}
-  - {src: "docs/images/*", dst: /usr/share/doc/kvd/docs/images/, file_info: {mode: 0644}}
-  - {src: README.md, dst: /usr/share/doc/kvd/README.md, file_info: {mode: 0644}}
-  - {src: CHANGELOG.md, dst: /usr/share/doc/kvd/CHANGELOG.md, file_info: {mode: 0644}}
+  - {src: "${MANUAL}/doc", dst: /usr/share/doc/kvd, type: tree, expand: true}
+  - {src: packaging/monitoring/kvd-alerts.yaml, dst: /usr/share/kvd/kvd-alerts.yaml, file_info: {mode: 0644}}
+  - {src: packaging/monitoring/kvd-dashboard.json, dst: /usr/share/kvd/kvd-dashboard.json, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/licenses/kvd/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}
   - {src: "${MANUAL}/man/*.1.gz", dst: /usr/share/man/man1/, expand: true, file_info: {mode: 0644}}
   - {src: "${MANUAL}/man/kvd.8.gz", dst: /usr/share/man/man8/kvd.8.gz, expand: true, file_info: {mode: 0644}}
