@@ -32,6 +32,8 @@ type guardedStream struct {
 	ctx    context.Context
 	end    context.CancelCauseFunc
 	client string
+	// pastOnly is set if a standby serves the stream.
+	pastOnly bool
 	// known is set once name holds the stream's user. The name is recorded at the first
 	// authenticated watch, because the token can expire while the watches continue.
 	mu    sync.Mutex
@@ -103,6 +105,14 @@ func (s *guardedStream) user(name string) {
 	}
 }
 
+// permit checks that a caller may have a watch on this stream.
+func (s *guardedStream) permit(c *auth.Caller, key, rangeEnd []byte) error {
+	if s.pastOnly {
+		return c.WatchPast(key, rangeEnd)
+	}
+	return c.Watch(key, rangeEnd)
+}
+
 // recheck cancels the stream's watches that its user is not permitted to have under the given users
 // and roles.
 func (s *guardedStream) recheck(service *auth.Service, rules *auth.Rules) {
@@ -122,6 +132,6 @@ func (s *guardedStream) recheck(service *auth.Service, rules *auth.Rules) {
 		if err != nil {
 			return err
 		}
-		return caller.Watch(key, rangeEnd)
+		return s.permit(caller, key, rangeEnd)
 	})
 }

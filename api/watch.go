@@ -48,9 +48,13 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 	if s.stopping != nil {
 		defer context.AfterFunc(s.stopping, func() { cancel(rpctypes.ErrGRPCStopped) })()
 	}
+	upTo, err := s.standbyRevision(ctx)
+	if err != nil {
+		return err
+	}
 	ws := s.watcher.NewStream()
 	defer ws.Close()
-	guarded := &guardedStream{stream: ws, ctx: ctx, end: cancel, client: usage.Remote(ctx)}
+	guarded := &guardedStream{stream: ws, ctx: ctx, end: cancel, client: usage.Remote(ctx), pastOnly: upTo > 0}
 	ws.Label(guarded.client, "")
 	s.streams.add(guarded)
 	defer s.streams.remove(guarded)
@@ -60,8 +64,8 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 			cancel(err)
 		}
 	}()
-	out := sender{stream: stream, headers: s.headers, meters: s.meters}
-	err := ws.Run(ctx, out.send)
+	out := sender{stream: stream, headers: s.headers, meters: s.meters, upTo: upTo}
+	err = ws.Run(ctx, out.send)
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
@@ -75,15 +79,33 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 	return err
 }
 
+// standbyRevision returns the revision at which a standby cuts off a stream that needs only the
+// past, because some shards may be ahead of the others. It returns 0 for all other streams.
+func (s *watchServer) standbyRevision(ctx context.Context) (int64, error) {
+	if !reqctx.PastOnlyRequested(ctx) || !s.admission.Auth.Rules().ReadableStandby() {
+		return 0, nil
+	}
+	_, now, err := s.router.Oldest(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return now.First, nil
+}
+
 // sender sends the responses of one stream. It is used by one goroutine.
 type sender struct {
 	headers
 	stream grpc.ServerStream
 	msg    codec.Watch
 	meters *watchMeters
+	// upTo, if not 0, is the last revision to send.
+	upTo int64
 }
 
 func (s *sender) send(r *watch.Response) error {
+	if s.upTo > 0 {
+		r = r.UpTo(s.upTo)
+	}
 	began := time.Now()
 	s.note(r.Revision)
 	h := watch.Header{ClusterID: s.cluster.ClusterID(), MemberID: s.member, RaftTerm: s.cluster.Term()}
@@ -165,7 +187,7 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		}
 	}
 	check := func(c *auth.Caller) error {
-		if err := c.Watch(req.Key, req.RangeEnd); err != nil {
+		if err := guarded.permit(c, req.Key, req.RangeEnd); err != nil {
 			return err
 		}
 		guarded.user(c.Name())

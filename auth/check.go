@@ -130,6 +130,11 @@ func (c *Caller) Watch(key, rangeEnd []byte) error {
 	if err := c.Change(); err != nil {
 		return err
 	}
+	return c.WatchPast(key, rangeEnd)
+}
+
+// WatchPast is like Watch, for a watch that ends at a standby's current revision.
+func (c *Caller) WatchPast(key, rangeEnd []byte) error {
 	if len(key) == 0 {
 		key = []byte{0}
 	}
@@ -305,9 +310,16 @@ func (c *Caller) Around(key []byte) (start, end []byte) {
 }
 
 // The following checks apply to a standby cluster (see package clusterstate). A standby serves
-// Range requests. It rejects writes and watches, which clients must send to the source cluster.
+// Range requests and watches of the past. It rejects writes and other watches, which clients must
+// send to the source cluster.
 
 const restoring = "kvd: a backup is being restored into this cluster: retry when the restore is complete"
+
+// ReadableStandby reports whether the cluster is a standby that serves reads.
+func (r *Rules) ReadableStandby() bool {
+	b := r.state.Standby()
+	return b != nil && !b.Copying
+}
 
 // Change returns an error if the cluster is a standby. It is the check for requests that change
 // data or leases.

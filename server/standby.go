@@ -35,7 +35,7 @@ func (c *service) openStandby(r role) {
 	})
 	c.follower = migrate.NewFollower(svc, migrate.FollowerConfig{
 		Leads: c.Placement.Serving, Changed: c.Placement.Changed, Conn: func() grpc.ClientConnInterface { return c.API.OwnConn("(standby)") },
-		Sources: &c.Config.Standby, Tenant: c.Tenant != nil, Exposed: c.exposed,
+		Sources: &c.Config.Standby, Tenant: c.Tenant != nil, Exposed: c.exposed, CheckRequest: r.tenancy.CheckRequest,
 		Dir: filepath.Join(c.Dir, "standby"), AwaitTurn: c.Host.Snapshots.AcquireSource,
 	})
 }

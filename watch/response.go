@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -41,6 +42,17 @@ func (r *Response) EventCount() int {
 		n += len(b.Events)
 	}
 	return n
+}
+
+// UpTo returns the response without the revisions above the given one.
+func (r *Response) UpTo(revision int64) *Response {
+	cut := *r
+	cut.Revision = min(r.Revision, revision)
+	if n := len(r.Batches); n > 0 && r.Batches[n-1].last > revision {
+		later := func(e *mvccpb.Event) bool { return e.Kv.ModRevision > revision }
+		cut.Batches = []*Batch{{Events: slices.DeleteFunc(slices.Clone(r.Events()), later)}}
+	}
+	return &cut
 }
 
 // Events returns the events of all batches. The events are shared and must not

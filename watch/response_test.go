@@ -93,3 +93,14 @@ func (r *Response) Message(h Header) *pb.WatchResponse {
 		Events: r.Events(),
 	}
 }
+
+func TestUpToCutsResponseWithinBatch(t *testing.T) {
+	events := []*mvccpb.Event{{Kv: kvOf("a", nil, 2)}, {Kv: kvOf("b", nil, 3)}, {Kv: kvOf("c", nil, 4)}}
+	r := &Response{Revision: 9, Batches: []*Batch{{Events: events, first: 2, last: 4}}}
+	for revision, n := range map[int64]int{1: 0, 3: 2, 5: 3} {
+		cut := r.UpTo(revision)
+		require.Equal(t, revision, cut.Revision)
+		require.Equal(t, events[:n], cut.Events())
+	}
+	require.Len(t, r.Events(), 3)
+}

@@ -44,6 +44,8 @@ type FollowerConfig struct {
 	// Exposed reports whether other hosts can reach the cluster without any credentials, as long as
 	// it has authentication disabled.
 	Exposed func() bool
+	// CheckRequest returns an error if the cluster would reject a request of the replicator.
+	CheckRequest func(ctx context.Context, req any) error
 	// Dir is a directory for snapshots of the source. The Follower creates and empties it.
 	Dir string
 	// AwaitTurn limits how many of this host's standbys read a whole source at a time.
@@ -159,6 +161,7 @@ func (f *Follower) follow(ctx context.Context, cluster uint64, follower *kvdpb.S
 		case ctx.Err() == nil:
 			f.failed(ctx, err)
 			f.failed(ctx, f.beginGap(ctx, follower, lag.Current))
+			f.failed(ctx, f.lockIfProtected(ctx, follower, err))
 		}
 	}
 }
@@ -200,11 +203,13 @@ func (f *Follower) attempt(ctx context.Context, cluster uint64, follower *kvdpb.
 			Conn: f.own.Conn(), Feeder: follower.Feeder,
 			CheckSource: func(ctx context.Context) error { return from.checkIncarnation(ctx, follower) },
 			CheckUsers:  func(enabled bool) error { return f.checkAccess(from, enabled) },
+			IsEtcd:      from.isEtcd,
 		},
 	})
 	group.Go(func() error { return replicator.Run(ctx) })
 	group.Go(func() error { return f.measure(ctx, reader, replicator, follower, lag) })
 	group.Go(func() error { return f.verifyRegularly(ctx, reader) })
+	group.Go(func() error { return f.awaitProtection(ctx, from) })
 	return group.Wait()
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -105,11 +106,16 @@ func (f *Follower) inspect(ctx context.Context, old, next *kvdpb.StandbyFollower
 		return 0, "", err
 	}
 	auth, err := users.AuthStatus(ctx, &pb.AuthStatusRequest{})
-	if source.CodeOf(err) == codes.Unimplemented { // the replicator checks the snapshot of etcd 3.4
-		auth, err = &pb.AuthStatusResponse{Enabled: len(list.Users) > 0}, nil
+	if source.CodeOf(err) == codes.Unimplemented { // etcd 3.4 shows its status only in the error of a login
+		err = probeAuth(ctx, from.client.ActiveConnection())
+		auth = &pb.AuthStatusResponse{Enabled: errors.Is(err, errSourceProtected)}
 	}
-	if err != nil {
+	if err != nil && !auth.GetEnabled() {
 		return 0, "", err
+	}
+	if err := f.own.CheckRequest(ctx, &kvdpb.StandbyUsersRequest{Users: &kvdpb.AuthState{Enabled: auth.Enabled}}); err != nil {
+		reason := strings.TrimPrefix(status.Convert(err).Message(), "kvd: ")
+		return 0, "", source.Final(errors.New("cannot copy the source's users: " + reason))
 	}
 	kvd, err := from.kvdStatus(ctx)
 	next.Incarnation = kvd.GetIncarnation()

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/config"
@@ -74,7 +75,7 @@ func (f *Follower) connect(ctx context.Context, s *kvdpb.StandbySource) (*connec
 		return nil, source.Final(err)
 	}
 	cfg.Context = ctx
-	if err := reach(ctx, cfg); err != nil {
+	if err := withoutLogin(ctx, cfg, reach); err != nil {
 		return nil, fmt.Errorf("cannot reach the source: %w", err)
 	}
 	netutil.UseRelogin(&cfg)
@@ -85,8 +86,8 @@ func (f *Follower) connect(ctx context.Context, s *kvdpb.StandbySource) (*connec
 	return &connection{c, certified}, nil
 }
 
-// reach returns the reason why no endpoint responds, which a login would report only as a timeout.
-func reach(ctx context.Context, cfg clientv3.Config) error {
+// withoutLogin runs call on a temporary connection that has no user.
+func withoutLogin(ctx context.Context, cfg clientv3.Config, call func(context.Context, grpc.ClientConnInterface) error) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	cfg.Username, cfg.Password, cfg.DialTimeout, cfg.MaxUnaryRetries = "", "", 0, 1
@@ -95,7 +96,12 @@ func reach(ctx context.Context, cfg clientv3.Config) error {
 		return err
 	}
 	defer func() { _ = c.Close() }() // there is nothing to flush
-	_, err = pb.NewClusterClient(c.ActiveConnection()).MemberList(ctx, &pb.MemberListRequest{})
+	return call(ctx, c.ActiveConnection())
+}
+
+// reach returns the reason why no endpoint responds, which a login would report only as a timeout.
+func reach(ctx context.Context, conn grpc.ClientConnInterface) error {
+	_, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
 	if source.Permanent(err) { // the source has responded, and wants a user
 		return nil
 	}
@@ -111,6 +117,12 @@ func (c *connection) kvdStatus(ctx context.Context) (*kvdpb.StandbyStatus, error
 		return nil, nil
 	}
 	return now, err
+}
+
+// isEtcd implements client.Member.IsEtcd.
+func (c *connection) isEtcd(ctx context.Context) (bool, error) {
+	now, err := c.kvdStatus(ctx)
+	return now == nil, err
 }
 
 // checkIncarnation detects that a kvd source was restored or recovered.

@@ -103,7 +103,7 @@ func diagnose(t *kvdpb.Tenant, tenantMembers []*kvdpb.SeatStatus) (g severity, t
 		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(tenantMembers)}, weak...), "; ")
 		return failing, trouble, textutil.CommandTarget(t.Name).Command("backup status")
 	case standby != "":
-		return failing, strings.Join(append([]string{standby}, weak...), "; "), textutil.CommandTarget(t.Name).Command("migrate status")
+		return failing, strings.Join(append([]string{standby}, weak...), "; "), inside
 	case len(weak) > 0:
 		return max(g, degraded), strings.Join(weak, "; "), showCommand(t)
 	}

@@ -61,6 +61,19 @@ func RetainedRequested(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, retainedHeader)) > 0
 }
 
+const pastOnlyHeader = "kvd-past-only"
+
+// RequestPastOnly returns a context for a Watch call that needs no revision that is written after
+// the call begins. A standby serves only such watches.
+func RequestPastOnly(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, pastOnlyHeader, "true")
+}
+
+// PastOnlyRequested reports whether the client of a call has used RequestPastOnly.
+func PastOnlyRequested(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, pastOnlyHeader)) > 0
+}
+
 type hideCompactedKey struct{}
 
 // HideCompacted returns a context in which history begins at the compaction revision, even if the

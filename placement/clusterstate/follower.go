@@ -190,9 +190,17 @@ func (v *View) LastLost() (revision int64) {
 	return revision
 }
 
+// gaps returns the gaps of a standby, even after its cutover.
+func (v *View) gaps() []*kvdpb.StandbyGap {
+	if v.standby == nil {
+		return v.origin.GetGaps()
+	}
+	return v.standby.Gaps
+}
+
 // GapAt returns the gap that contains a time, or nil.
 func (v *View) GapAt(unixMillis int64) *kvdpb.StandbyGap {
-	for _, g := range v.standby.GetGaps() {
+	for _, g := range v.gaps() {
 		if g.FromMs < unixMillis && (g.UntilMs == 0 || unixMillis < g.UntilMs) {
 			return g
 		}
@@ -202,7 +210,7 @@ func (v *View) GapAt(unixMillis int64) *kvdpb.StandbyGap {
 
 // arrivedInGap reports whether a revision's time of arrival says little about its write.
 func (v *View) arrivedInGap(revision int64) bool {
-	return slices.ContainsFunc(v.standby.GetGaps(), func(g *kvdpb.StandbyGap) bool {
+	return slices.ContainsFunc(v.gaps(), func(g *kvdpb.StandbyGap) bool {
 		return (g.FromMs == 0 || g.After < revision) && (g.UntilMs == 0 || revision <= g.Until)
 	})
 }

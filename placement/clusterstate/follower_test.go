@@ -134,3 +134,20 @@ func TestDivergedFollowerStopsUntilComparisonSucceeds(t *testing.T) {
 	want(t, stale, do(f.State, memberSession(1, 2)))
 	want(t, none, do(f.State, memberSession(2, 2)))
 }
+
+func TestCutoverKeepsTimestampsAndEndsGap(t *testing.T) {
+	f := newFollowed(t)
+	f.advance(11, 101)
+	f.advance(12, 105)
+	f.gap(&kvdpb.StandbyGap{After: 12, FromMs: 106_000})
+	f.advance(15, 200)
+	cutover := open(1, 15)
+	cutover.GetOpen().AtMs = 201_000
+	want(t, none, do(f.State, cutover))
+	v := f.view()
+	require.Equal(t, []PointInTime{{11, 101_000}}, v.At(103_000, 300_000))
+	require.Equal(t, []bool{true, false, true, false}, []bool{v.Copied(10), v.Copied(12), v.Copied(15), v.Copied(16)})
+	require.NotNil(t, v.GapAt(150_000))
+	require.Nil(t, v.GapAt(201_000))
+	require.Equal(t, []PointInTime{{15, 200_000}}, v.At(202_000, 300_000))
+}

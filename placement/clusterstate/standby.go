@@ -91,11 +91,13 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 		case step.Open.GetRevision() != s.reached():
 			return Reject(kvdpb.PlacementResult_STALE, "revision %d is reached, not %d", s.reached(), step.Open.GetRevision())
 		}
+		s.origin = &kvdpb.StandbyOrigin{Source: b.Source, Name: b.Name, Revision: s.reached(), AtMs: step.Open.GetAtMs(), Fences: b.Fences}
 		if b.Follower != nil {
-			s.raiseFloor(b.Exact) // nothing records the lost revisions from here on
+			s.recordGap(next, &kvdpb.StandbyGap{UntilMs: max(s.origin.AtMs, 1)})
+			s.origin.Dated, s.origin.Gaps = true, next.Gaps
+			s.raiseFloor(b.Exact) // a watch could otherwise span lost revisions
 		}
 		next = nil
-		s.origin = &kvdpb.StandbyOrigin{Source: b.Source, Name: b.Name, Revision: s.reached(), AtMs: step.Open.GetAtMs(), Fences: b.Fences}
 	default:
 		return Reject(kvdpb.PlacementResult_INVALID, "unknown step of a standby")
 	}

@@ -88,6 +88,9 @@ func (v *View) lastCopied() PointInTime {
 	if v.standby != nil && v.standby.Follower == nil {
 		return PointInTime{Revision: math.MaxInt64}
 	}
+	if v.origin.GetDated() {
+		return PointInTime{}
+	}
 	return PointInTime{v.origin.GetRevision() + v.origin.GetBump(), v.origin.GetAtMs()}
 }
 
@@ -98,8 +101,8 @@ func (v *View) Copied(revision int64) bool {
 }
 
 // PointsInTime yields the timestamps that show when revisions were current in this cluster, oldest
-// first. After a migration or a restore, they begin at the cutover. Those of a standby say
-// nothing about a time within a gap (GapAt).
+// first. After a migration or a restore, they begin at the cutover. Those of a standby with a
+// follower outlast its cutover, but say nothing about a time within a gap (GapAt).
 func (v *View) PointsInTime() iter.Seq[PointInTime] {
 	return func(yield func(PointInTime) bool) {
 		cutover, replaced := v.lastCopied(), false

@@ -966,8 +966,12 @@ type StandbyOrigin struct {
 	// fences is the standby's record at the cutover. Since level 7.
 	Fences *StandbyFences `protobuf:"bytes,5,opt,name=fences,proto3" json:"fences,omitempty"`
 	// restore is set if the source was a backup, and bump is StandbyFinish.bump. Since level 8.
-	Restore       *StandbyRestore `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
-	Bump          int64           `protobuf:"varint,7,opt,name=bump,proto3" json:"bump,omitempty"`
+	Restore *StandbyRestore `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
+	Bump    int64           `protobuf:"varint,7,opt,name=bump,proto3" json:"bump,omitempty"`
+	// dated is set if the members followed the source, so that its revisions have timestamps, except
+	// in gaps. Since level 11.
+	Dated         bool          `protobuf:"varint,8,opt,name=dated,proto3" json:"dated,omitempty"`
+	Gaps          []*StandbyGap `protobuf:"bytes,9,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1049,6 +1053,20 @@ func (x *StandbyOrigin) GetBump() int64 {
 		return x.Bump
 	}
 	return 0
+}
+
+func (x *StandbyOrigin) GetDated() bool {
+	if x != nil {
+		return x.Dated
+	}
+	return false
+}
+
+func (x *StandbyOrigin) GetGaps() []*StandbyGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
 }
 
 // StandbyCommand is a Raft command of the placement group that changes the standby's state.
@@ -3405,7 +3423,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
 	"difference\x18\x04 \x01(\tR\n" +
 	"difference\x12\x13\n" +
-	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\xdf\x01\n" +
+	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\x9c\x02\n" +
 	"\rStandbyOrigin\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3413,7 +3431,9 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\x12,\n" +
 	"\x06fences\x18\x05 \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\x12/\n" +
 	"\arestore\x18\x06 \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12\x12\n" +
-	"\x04bump\x18\a \x01(\x03R\x04bump\"\xb2\x04\n" +
+	"\x04bump\x18\a \x01(\x03R\x04bump\x12\x14\n" +
+	"\x05dated\x18\b \x01(\bR\x05dated\x12%\n" +
+	"\x04gaps\x18\t \x03(\v2\x11.kvdpb.StandbyGapR\x04gaps\"\xb2\x04\n" +
 	"\x0eStandbyCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12.\n" +
 	"\x06follow\x18\x02 \x01(\v2\x14.kvdpb.StandbyFollowH\x00R\x06follow\x12(\n" +
@@ -3666,82 +3686,83 @@ var file_kvdpb_standby_proto_depIdxs = []int32{
 	9,  // 9: kvdpb.StandbyReport.comparison:type_name -> kvdpb.StandbyComparison
 	7,  // 10: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
 	5,  // 11: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
-	13, // 12: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
-	15, // 13: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
-	16, // 14: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	42, // 15: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
-	17, // 16: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
-	8,  // 17: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
-	9,  // 18: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
-	14, // 19: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
-	3,  // 20: kvdpb.StandbyCommand.gap:type_name -> kvdpb.StandbyGap
-	12, // 21: kvdpb.StandbyCommand.rollback:type_name -> kvdpb.RollbackReport
-	5,  // 22: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
-	6,  // 23: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
-	1,  // 24: kvdpb.StandbyFollow.follower:type_name -> kvdpb.StandbyFollower
-	42, // 25: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
-	18, // 26: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
-	20, // 27: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
-	2,  // 28: kvdpb.StandbyStartRequest.source:type_name -> kvdpb.StandbySource
-	0,  // 29: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
-	10, // 30: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	27, // 31: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
-	10, // 32: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
-	12, // 33: kvdpb.StandbyStatus.rollback:type_name -> kvdpb.RollbackReport
-	43, // 34: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
-	8,  // 35: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	9,  // 36: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	12, // 37: kvdpb.StandbyTellRequest.rollback:type_name -> kvdpb.RollbackReport
-	18, // 38: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	31, // 39: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	42, // 40: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	5,  // 41: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
-	6,  // 42: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
-	37, // 43: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
-	18, // 44: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
-	31, // 45: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
-	37, // 46: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
-	20, // 47: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
-	42, // 48: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
-	19, // 49: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	19, // 50: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	13, // 51: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	29, // 52: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	30, // 53: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	32, // 54: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	33, // 55: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	35, // 56: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	28, // 57: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	25, // 58: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	22, // 59: kvdpb.StandbyAdmin.Start:input_type -> kvdpb.StandbyStartRequest
-	23, // 60: kvdpb.StandbyAdmin.Stop:input_type -> kvdpb.StandbyStopRequest
-	24, // 61: kvdpb.StandbyAdmin.Verify:input_type -> kvdpb.StandbyVerifyRequest
-	36, // 62: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
-	38, // 63: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
-	39, // 64: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
-	41, // 65: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
-	21, // 66: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	21, // 67: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	26, // 68: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	26, // 69: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	26, // 70: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	26, // 71: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	34, // 72: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	26, // 73: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	26, // 74: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	26, // 75: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	26, // 76: kvdpb.StandbyAdmin.Start:output_type -> kvdpb.StandbyStatus
-	26, // 77: kvdpb.StandbyAdmin.Stop:output_type -> kvdpb.StandbyStatus
-	9,  // 78: kvdpb.StandbyAdmin.Verify:output_type -> kvdpb.StandbyComparison
-	26, // 79: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
-	40, // 80: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
-	40, // 81: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
-	26, // 82: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
-	66, // [66:83] is the sub-list for method output_type
-	49, // [49:66] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	3,  // 12: kvdpb.StandbyOrigin.gaps:type_name -> kvdpb.StandbyGap
+	13, // 13: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
+	15, // 14: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
+	16, // 15: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
+	42, // 16: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	17, // 17: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
+	8,  // 18: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
+	9,  // 19: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
+	14, // 20: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
+	3,  // 21: kvdpb.StandbyCommand.gap:type_name -> kvdpb.StandbyGap
+	12, // 22: kvdpb.StandbyCommand.rollback:type_name -> kvdpb.RollbackReport
+	5,  // 23: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
+	6,  // 24: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
+	1,  // 25: kvdpb.StandbyFollow.follower:type_name -> kvdpb.StandbyFollower
+	42, // 26: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
+	18, // 27: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
+	20, // 28: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
+	2,  // 29: kvdpb.StandbyStartRequest.source:type_name -> kvdpb.StandbySource
+	0,  // 30: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
+	10, // 31: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
+	27, // 32: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	10, // 33: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
+	12, // 34: kvdpb.StandbyStatus.rollback:type_name -> kvdpb.RollbackReport
+	43, // 35: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	8,  // 36: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	9,  // 37: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	12, // 38: kvdpb.StandbyTellRequest.rollback:type_name -> kvdpb.RollbackReport
+	18, // 39: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	31, // 40: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	42, // 41: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	5,  // 42: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
+	6,  // 43: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
+	37, // 44: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
+	18, // 45: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
+	31, // 46: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
+	37, // 47: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
+	20, // 48: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
+	42, // 49: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
+	19, // 50: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	19, // 51: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	13, // 52: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	29, // 53: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	30, // 54: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	32, // 55: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	33, // 56: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	35, // 57: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	28, // 58: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	25, // 59: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	22, // 60: kvdpb.StandbyAdmin.Start:input_type -> kvdpb.StandbyStartRequest
+	23, // 61: kvdpb.StandbyAdmin.Stop:input_type -> kvdpb.StandbyStopRequest
+	24, // 62: kvdpb.StandbyAdmin.Verify:input_type -> kvdpb.StandbyVerifyRequest
+	36, // 63: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
+	38, // 64: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
+	39, // 65: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
+	41, // 66: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
+	21, // 67: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	21, // 68: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	26, // 69: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	26, // 70: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	26, // 71: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	26, // 72: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	34, // 73: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	26, // 74: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	26, // 75: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	26, // 76: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	26, // 77: kvdpb.StandbyAdmin.Start:output_type -> kvdpb.StandbyStatus
+	26, // 78: kvdpb.StandbyAdmin.Stop:output_type -> kvdpb.StandbyStatus
+	9,  // 79: kvdpb.StandbyAdmin.Verify:output_type -> kvdpb.StandbyComparison
+	26, // 80: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
+	40, // 81: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
+	40, // 82: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
+	26, // 83: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
+	67, // [67:84] is the sub-list for method output_type
+	50, // [50:67] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/signal"
 	"strings"
@@ -18,6 +20,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/internal/netutil"
@@ -108,6 +111,9 @@ func configFromFlags(global *command.GlobalFlags) (*clientv3.Config, error) {
 		return nil, WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	config.Logger = zap.NewNop() // the command reports the error itself
+	// The client applies its limit only to its own calls, and not to those of kvd's services.
+	limit := grpc.MaxCallRecvMsgSize(cmp.Or(global.MaxCallRecvMsgSize, math.MaxInt32))
+	config.DialOptions = append(config.DialOptions, grpc.WithDefaultCallOptions(limit))
 	return config, nil
 }
 

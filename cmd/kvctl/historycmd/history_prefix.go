@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/internal/activity"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/textutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -108,6 +109,7 @@ func readChanges(ctx context.Context, client *clientv3.Client, prefix []byte, fr
 	// On a shared stream, a late progress notification of the previous watch would end this one.
 	watcher := clientv3.NewWatcher(client)
 	defer watcher.Close()
+	ctx = reqctx.RequestPastOnly(ctx)
 	responses := watcher.Watch(ctx, string(prefix), clientv3.WithPrefix(), clientv3.WithRev(from), clientv3.WithFragment())
 	for {
 		select {

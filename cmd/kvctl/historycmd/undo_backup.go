@@ -19,6 +19,7 @@ import (
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/feature/archive"
+	"github.com/kvd-io/kvd/feature/history"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -44,9 +45,13 @@ func (u *undoRun) runFromBackup(ctx context.Context, client *clientv3.Client) (e
 	}
 	// The command that resumes an interrupted undo must read the same timeline.
 	u.from, u.backup.Timeline = b.Where.String(), wanted.Catalog.Timeline.String()
+	if intoEtcd {
+		copied := history.Copy{Newest: wanted.Catalog.Newest(), Source: wanted.Catalog.Source(), Backup: true}
+		u.etcd = &etcdUndo{store: &history.Etcd{Client: client, Copy: copied}}
+	}
 	if u.searches() {
-		if err := u.findDeletion(backupVersions(ctx, wanted)); err != nil {
-			return err
+		if err := u.findDeletionInBackup(ctx, wanted); err != nil {
+			return u.explain(err)
 		}
 		wanted = archive.Wanted{From: wanted.From, Catalog: wanted.Catalog, Revision: u.req.To}
 	}
@@ -55,7 +60,7 @@ func (u *undoRun) runFromBackup(ctx context.Context, client *clientv3.Client) (e
 		u.understood = output.FormatTime(at)
 	}
 	if intoEtcd {
-		return u.runFromBackupIntoEtcd(ctx, client, wanted)
+		return u.runFromBackupIntoEtcd(ctx, wanted)
 	}
 	until, err := u.untilInBackup(ctx, wanted)
 	if err != nil {

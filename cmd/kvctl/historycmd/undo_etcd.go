@@ -62,38 +62,40 @@ func (u *undoRun) runFromStandby(ctx context.Context, client, standby *clientv3.
 		return u.explain(err)
 	}
 	copied := &u.etcd.store.Copy
-	if copied.Source, copied.Newest, err = awaitStandby(ctx, standby, now.Header.Revision); err != nil {
+	record, reached, err := awaitStandby(ctx, standby, now.Header.Revision)
+	if err != nil {
 		return fmt.Errorf("--from %s: %w", output.OneLine(u.from), cli.ExplainError(err))
 	}
+	copied.Source, copied.Newest, u.gaps = record.GetSource(), reached, record.GetGaps()
 	if u.etcd.behind = now.Header.Revision - copied.Newest; u.etcd.behind > 0 {
 		fmt.Fprintf(u.messages, "The standby is %s behind. kvctl reads those from the cluster.\n", output.FormatCount(u.etcd.behind, "revision"))
 	}
 	return u.runIntoEtcd(ctx)
 }
 
-// awaitStandby gives a standby a moment to reach a revision. It returns the cluster ID of its
-// source, or 0 if the user may not read that, and the revision that it has reached.
-func awaitStandby(ctx context.Context, standby *clientv3.Client, revision int64) (source uint64, reached int64, _ error) {
+// awaitStandby gives a standby a moment to reach a revision. It returns the standby's record,
+// or nil if the user may not read that, and the revision that it has reached.
+func awaitStandby(ctx context.Context, standby *clientv3.Client, revision int64) (_ *kvdpb.Standby, reached int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	state, err := kvdpb.NewStandbyAdminClient(standby.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
 	switch {
 	case status.Code(err) == codes.PermissionDenied:
 	case status.Code(err) == codes.Unimplemented, err == nil && (state.Standby == nil || state.Standby.Restore != nil):
-		return 0, 0, errors.New("this is not a kvd standby: give the standby in --from, and its source in --endpoints")
+		return nil, 0, errors.New("this is not a kvd standby: give the standby in --from, and its source in --endpoints")
 	case err != nil:
-		return 0, 0, err
+		return nil, 0, err
 	}
 	for deadline := time.Now().Add(catchUpTimeout); ; timeutil.Sleep(ctx, catchUpPoll) {
 		reach, err := kvdpb.NewHistoryClient(standby.ActiveConnection()).Reach(ctx, &kvdpb.HistoryReachRequest{})
 		if reached = reach.GetNewest().GetRevision(); err != nil || reached >= revision || time.Now().After(deadline) {
-			return state.GetStandby().GetSource(), reached, err
+			return state.GetStandby(), reached, err
 		}
 	}
 }
 
 // runFromBackupIntoEtcd runs an undo whose earlier state, to, is read from the backup of a standby.
-func (u *undoRun) runFromBackupIntoEtcd(ctx context.Context, client *clientv3.Client, to archive.Wanted) (err error) {
+func (u *undoRun) runFromBackupIntoEtcd(ctx context.Context, to archive.Wanted) (err error) {
 	if u.until != "" {
 		at, err := cli.ParseTime(u.until, u.now())
 		if err != nil {
@@ -107,8 +109,7 @@ func (u *undoRun) runFromBackupIntoEtcd(ctx context.Context, client *clientv3.Cl
 	}
 	states := &backupStates{backup: to, idle: map[backupState][]*archive.Past{}}
 	defer func() { err = errors.Join(err, states.close()) }()
-	copied := history.Copy{Read: states.keys, Newest: to.Catalog.Newest(), Source: to.Catalog.Source(), Backup: true}
-	u.etcd = &etcdUndo{store: &history.Etcd{Client: client, Copy: copied}}
+	u.etcd.store.Copy.Read = states.keys
 	return u.runIntoEtcd(ctx)
 }
 

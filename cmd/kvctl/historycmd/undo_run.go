@@ -89,6 +89,8 @@ type undoRun struct {
 	reverses int64
 	// etcd is set if kvctl itself plans and writes the undo. It is then also the client.
 	etcd *etcdUndo
+	// gaps are those of the standby in --from. A search in a backup never crosses lost revisions.
+	gaps []*kvdpb.StandbyGap
 	// settleTime is the constant settleTime, except in tests.
 	settleTime time.Duration
 	// untilStored is the revision that --until resolved to, if that revision has to be read from
@@ -239,7 +241,7 @@ func commonPrefix(req *kvdpb.UndoRequest) []byte {
 // resolved in a backup. Without a time, it searches for the deletion.
 func (u *undoRun) findPointsInTime(ctx context.Context) error {
 	if u.searches() {
-		if err := u.findDeletion(clusterVersions(ctx, u.history)); err != nil {
+		if err := u.findDeletion(ctx, clusterVersions(ctx, u.history)); err != nil {
 			return u.explain(err)
 		}
 	}

@@ -109,13 +109,22 @@ func (c *Replicator) checkSnapshot(ctx context.Context, file *etcdfile.Reader, e
 	case exact <= now.Reached:
 		return c.checkHistory(ctx, now.Reached)
 	}
-	// The standby must have every key that the source has not changed since.
-	unchanged := etcdfile.NewKeyMap[uint64]()
+	// The standby must have every key that the source had at its revision, and with the same
+	// checksum unless the source has changed the key since. An interrupted copy lacks changed keys.
+	const changed = 0
+	expected, complete, jump := etcdfile.NewKeyMap[uint64](), now.Reached >= now.Standby.GetExact(), int64(0)
 	err := file.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		if rev.Main <= now.Reached && !rev.Tombstone && len(kv.Key) > 0 {
-			unchanged.Set(kv.Key, Sum(kv))
-		} else if rev.Main <= exact {
-			unchanged.Delete(kv.Key)
+		switch {
+		case len(kv.Key) == 0:
+			jump = rev.Main
+		case !rev.Tombstone && rev.Main <= now.Reached:
+			expected.Set(kv.Key, Sum(kv))
+		case !rev.Tombstone && kv.Create <= now.Reached && complete:
+			if _, known := expected.Get(kv.Key); !known || rev.Main <= exact {
+				expected.Set(kv.Key, changed)
+			}
+		case rev.Main <= exact:
+			expected.Delete(kv.Key)
 		}
 		return nil
 	})
@@ -123,15 +132,25 @@ func (c *Replicator) checkSnapshot(ctx context.Context, file *etcdfile.Reader, e
 		return fmt.Errorf("the source's snapshot: %w", err)
 	}
 	err = c.eachKey(ctx, true, func(key []byte, sum uint64) {
-		if want, ok := unchanged.Get(key); ok && (sum == want || sum == 0) {
-			unchanged.Delete(key)
+		if want, ok := expected.Get(key); ok && (sum == want || sum == 0 || want == changed) {
+			expected.Delete(key)
 		}
 	})
-	if err != nil || unchanged.Len() == 0 {
+	switch {
+	case err != nil:
+		return err
+	case expected.Len() > 0:
+		return &BesideError{fmt.Sprintf("%d keys that the source had at revision %d differ from the standby's: "+
+			"the source has lost writes, for example in a restore", expected.Len(), now.Reached)}
+	case jump <= now.Reached || !complete || c.cfg.Member == nil:
+		return nil
+	}
+	// Keys that a restore has lost look like deleted keys. But in etcd, only a restore leaves a row
+	// without a key, as with --bump-revision. A kvd source has an incarnation ID instead.
+	if etcd, err := c.cfg.Member.IsEtcd(ctx); err != nil || !etcd {
 		return err
 	}
-	return &BesideError{fmt.Sprintf("%d keys that the source last changed up to revision %d differ from the standby's: "+
-		"the source has lost writes, for example in a restore", unchanged.Len(), now.Reached)}
+	return &BesideError{fmt.Sprintf("the source was restored from a snapshot, which raised its revision to %d", jump)}
 }
 
 // Sum returns the checksum of a key with its value and metadata.

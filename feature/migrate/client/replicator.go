@@ -92,6 +92,8 @@ type Member struct {
 	// source's users are applied. An error of either one ends Run.
 	CheckSource func(context.Context) error
 	CheckUsers  func(enabled bool) error
+	// IsEtcd reports whether the source is an etcd, and not a kvd.
+	IsEtcd func(context.Context) (bool, error)
 }
 
 // Replicator replicates the source to one standby.
