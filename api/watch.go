@@ -85,7 +85,7 @@ func (s *watchServer) standbyRevision(ctx context.Context) (int64, error) {
 	if !reqctx.PastOnlyRequested(ctx) || !s.admission.Auth.Rules().ReadableStandby() {
 		return 0, nil
 	}
-	_, now, err := s.router.Oldest(ctx)
+	_, now, err := s.router.Oldest(auth.Exempt(ctx)) // each watch is authorized later
 	if err != nil {
 		return 0, err
 	}

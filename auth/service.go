@@ -94,6 +94,9 @@ func (c *Config) fill() error {
 // Service authenticates and authorizes the requests that one member receives. It is safe for
 // concurrent use.
 type Service struct {
+	// standbyGuard holds the argument of GuardStandby.
+	standbyGuard atomic.Pointer[func(context.Context) error]
+
 	cfg    Config
 	log    *zap.Logger
 	tokens tokens
@@ -246,10 +249,18 @@ func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx 
 	}
 }
 
+// GuardStandby adds a check for all requests to a standby that has authentication disabled.
+func (s *Service) GuardStandby(guard func(context.Context) error) { s.standbyGuard.Store(&guard) }
+
 // permit checks a request against rules and returns its user.
 func (s *Service) permit(ctx context.Context, rules *Rules, check Check) (user string, err error) {
 	if rules.Version() == 0 {
 		return "", nil
+	}
+	if guard := s.standbyGuard.Load(); guard != nil && !rules.state.Enabled() {
+		if err := (*guard)(ctx); err != nil {
+			return "", err
+		}
 	}
 	c, err := s.caller(ctx, rules)
 	if err != nil {

@@ -38,6 +38,7 @@ func (c *service) openStandby(r role) {
 		Sources: &c.Config.Standby, Tenant: c.Tenant != nil, Exposed: c.exposed, CheckRequest: r.tenancy.CheckRequest,
 		Dir: filepath.Join(c.Dir, "standby"), AwaitTurn: c.Host.Snapshots.AcquireSource,
 	})
+	c.Auth.GuardStandby(c.follower.CheckClient)
 }
 
 // exposed implements migrate.FollowerConfig.Exposed.

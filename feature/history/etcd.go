@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -125,68 +124,6 @@ func openSource(ctx context.Context, cfg source.Config) (context.Context, *sourc
 		}
 	}
 	return ctx, source.Open(cfg), func() { cancel(nil) }
-}
-
-// ErrUnseen means that a key may have versions that neither the copy nor etcd shows.
-var ErrUnseen = errors.New("the history in --from lacks revisions that the cluster no longer shows")
-
-// Versions extends the copy's versions of a key with those that etcd has written since.
-func (e *Etcd) Versions(ctx context.Context, copied Versions) Versions {
-	return func(key []byte) iter.Seq2[Version, error] {
-		return func(yield func(Version, error) bool) {
-			later, err := e.laterVersions(ctx, key)
-			if err != nil {
-				yield(Version{}, err)
-				return
-			}
-			for _, v := range slices.Backward(later) {
-				if !yield(v, nil) {
-					return
-				}
-			}
-			for v, err := range copied(key) {
-				if (err != nil || v.Revision <= e.Copy.Newest) && !yield(v, err) {
-					return
-				}
-			}
-		}
-	}
-}
-
-// laterVersions returns a key's versions after the end of the copy, oldest first.
-func (e *Etcd) laterVersions(ctx context.Context, key []byte) (later []Version, _ error) {
-	now, err := e.Txn(ctx, &pb.TxnRequest{})
-	if err != nil || now.Header.Revision <= e.Copy.Newest {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, source.Attempt)
-	defer cancel()
-	ctx, from, done := openSource(ctx, source.Config{Client: e.Client, Key: key, Retained: true})
-	defer done()
-	// Start one revision early, because some releases discard the deletes of a compaction revision.
-	complete := errors.New("complete")
-	err = from.Follow(ctx, max(e.Copy.Newest-1, 0), func(_ context.Context, b *source.Batch) error {
-		for _, r := range b.Revisions {
-			for _, event := range r.Events {
-				if r.Number > e.Copy.Newest {
-					v := &kvdpb.HistoryVersion{Moment: &kvdpb.HistoryMoment{Revision: r.Number}, Deleted: event.Type == mvccpb.DELETE, Value: event.Kv.Value}
-					later = append(later, VersionOf(key, v))
-				}
-			}
-		}
-		if b.Reached >= now.Header.Revision {
-			return complete
-		}
-		return nil
-	})
-	_, compacted := errors.AsType[*source.CompactedError](err)
-	switch {
-	case errors.Is(err, complete):
-		return later, nil
-	case compacted, errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil, ErrUnseen
-	}
-	return nil, err
 }
 
 // Txn implements Store.

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -67,11 +68,17 @@ func (e *Etcd) compare(ctx context.Context, req Request, revision int64) (equal 
 		}
 		return nil
 	}
-	// The user may lack the permission to read other keys than those of the undo.
-	if err := scan([]byte{0}, []byte{0}, sampleKeys); err != nil && status.Code(err) != codes.PermissionDenied {
+	// Sample all keys, or else the widest directory around the undo's keys that the user may read.
+	key, end := req.Range()
+	err = scan([]byte{0}, []byte{0}, sampleKeys)
+	for i := 0; i < len(key) && status.Code(err) == codes.PermissionDenied; i++ {
+		if key[i] == '/' {
+			err = scan(key[:i+1], []byte(clientv3.GetPrefixRangeEnd(string(key[:i+1]))), sampleKeys)
+		}
+	}
+	if err != nil && status.Code(err) != codes.PermissionDenied {
 		return 0, err
 	}
-	key, end := req.Range()
 	err = scan(key, end, -1)
 	return equal, err
 }

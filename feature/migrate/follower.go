@@ -67,6 +67,8 @@ type Follower struct {
 		// heard is when the source last responded, or the copy advanced.
 		heard time.Time
 		err   error
+		// fenced is set while an unfinished cutover blocks the source's writes.
+		fenced bool
 		// snapshots counts all downloads, and futile those since the standby was current.
 		snapshots int64
 		futile    int
@@ -111,7 +113,7 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 	for f.await(ctx, f.responsible) {
 		f.locked(func() {
-			f.mu.progress, f.mu.began, f.mu.current, f.mu.err = client.Progress{}, time.Now(), time.Time{}, nil
+			f.mu.progress, f.mu.began, f.mu.current, f.mu.err, f.mu.fenced = client.Progress{}, time.Now(), time.Time{}, nil, false
 		})
 		b := f.view().Standby()
 		if b.GetFollower() == nil || b.Follower.Stopped || b.Feeder != b.Follower.Feeder && !f.abandoned(ctx, b) {
@@ -119,6 +121,9 @@ func (f *Follower) Run(ctx context.Context) {
 		}
 		follower := proto.CloneOf(b.Follower)
 		follower.Feeder = rand.Uint64()
+		if c, err := f.settings(follower.Source); err == nil {
+			follower.Certified = c.Cert != ""
+		}
 		if _, err := f.takeOver(ctx, b, b.Source, b.Name, follower); err != nil {
 			f.failed(ctx, err)
 			timeutil.Sleep(ctx, time.Second)
@@ -206,6 +211,14 @@ func (f *Follower) attempt(ctx context.Context, cluster uint64, follower *kvdpb.
 			IsEtcd:      from.isEtcd,
 		},
 	})
+	// Read the fence before the standby can count as current.
+	fenced, err := f.readFence(ctx, from)
+	if err != nil {
+		return err
+	}
+	if fenced {
+		group.Go(func() error { return f.awaitUnfenced(ctx, from) })
+	}
 	group.Go(func() error { return replicator.Run(ctx) })
 	group.Go(func() error { return f.measure(ctx, reader, replicator, follower, lag) })
 	group.Go(func() error { return f.verifyRegularly(ctx, reader) })

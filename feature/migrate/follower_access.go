@@ -9,8 +9,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -77,5 +80,27 @@ func (f *Follower) lockIfProtected(ctx context.Context, follower *kvdpb.StandbyF
 	}
 	f.cfg.Logger.Warn("the source has enabled authentication, so the standby rejects all clients until it has copied the source's users; " +
 		"it needs credentials with the root role for that, such as --standby-user and --standby-password-file")
+	return nil
+}
+
+var errExposed = errors.New("the source relies on client certificates, but any host could read this standby: " +
+	"require certificates (--client-cert-auth, or a tenant's client CA), or enable authentication before it becomes a standby")
+
+// checkAccess refuses to copy keys that only certificates protect at the source into a cluster that
+// any host can read. users is set if the source has authentication enabled.
+func (f *Follower) checkAccess(from *connection, users bool) error {
+	v := f.view()
+	if users || !from.certified || !f.own.Exposed() || v.Auth.Enabled() && !v.Standby().GetBeganWithoutAuth() {
+		return nil
+	}
+	return source.Final(errExposed)
+}
+
+// CheckClient rejects the clients of a standby that has become exposed after it has passed
+// checkAccess, for example by a restart with other settings.
+func (f *Follower) CheckClient(ctx context.Context) error {
+	if f.view().Standby().GetFollower().GetCertified() && f.open() && f.own.Exposed() && !reqctx.IsAdministrator(ctx) {
+		return status.Errorf(codes.FailedPrecondition, "kvd: %v", errExposed)
+	}
 	return nil
 }

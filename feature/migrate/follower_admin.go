@@ -90,7 +90,7 @@ func (f *Follower) Start(ctx context.Context, req *kvdpb.StandbyStartRequest) (*
 	return f.takeOver(ctx, b, cluster, name, next)
 }
 
-// inspect checks that this member can follow next.Source, and sets next.Incarnation. It returns the
+// inspect checks that this member can follow next.Source, and completes next. It returns the
 // source's cluster ID and display name.
 func (f *Follower) inspect(ctx context.Context, old, next *kvdpb.StandbyFollower) (cluster uint64, name string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
@@ -118,7 +118,7 @@ func (f *Follower) inspect(ctx context.Context, old, next *kvdpb.StandbyFollower
 		return 0, "", source.Final(errors.New("cannot copy the source's users: " + reason))
 	}
 	kvd, err := from.kvdStatus(ctx)
-	next.Incarnation = kvd.GetIncarnation()
+	next.Incarnation, next.Certified = kvd.GetIncarnation(), from.certified
 	switch {
 	case err != nil:
 	case kvd != nil && kvd.Incarnation == f.view().Incarnation:

@@ -137,14 +137,3 @@ func (c *connection) checkIncarnation(ctx context.Context, follower *kvdpb.Stand
 	return &client.BesideError{Text: fmt.Sprintf("the source's incarnation ID has changed from %016x to %016x: it was restored or recovered",
 		follower.Incarnation, now.GetIncarnation())}
 }
-
-// checkAccess refuses to copy keys that only certificates protect at the source into a cluster that
-// any host can read. users is set if the source has authentication enabled.
-func (f *Follower) checkAccess(from *connection, users bool) error {
-	v := f.view()
-	if users || !from.certified || !f.own.Exposed() || v.Auth.Enabled() && !v.Standby().GetBeganWithoutAuth() {
-		return nil
-	}
-	return source.Final(errors.New("the source relies on client certificates, but any host could read this standby: " +
-		"require certificates (--client-cert-auth, or a tenant's client CA), or enable authentication before it becomes a standby"))
-}

@@ -29,6 +29,9 @@ func (f *Follower) Report() (r *kvdpb.StandbyReport) {
 	if f.mu.err != nil {
 		r.Error = printable(f.mu.err.Error())
 	}
+	if f.mu.fenced {
+		r.Phase, r.Error = "fenced", cmp.Or(r.Error, "a cutover has blocked the source's writes, and has not finished")
+	}
 	return r
 }
 
@@ -68,6 +71,9 @@ func followerProblem(r *kvdpb.StandbyReport, cluster textutil.CommandTarget) (p 
 		p.What = "kvctl has taken over replication to the standby, so its lag is unknown"
 		p.Advice = fmt.Sprintf("the members resume within %v after `kvctl migrate` has ended; for its progress, run", 2*externalTimeout)
 		p.Command = cluster.Command("migrate status")
+	case r.Phase == "fenced":
+		p.What, p.Command = "neither the source nor the standby accepts writes", cluster.Command("migrate abort")
+		p.Advice = "finish the cutover with `" + cluster.Command("migrate switch") + "`, or allow writes at the source again with"
 	case r.FirstCopy && r.Phase != "" && r.Error == "":
 		p.What, p.Advice, warning = "the standby's first copy of its source is incomplete", "keep the source running; to follow the copy, run", true
 	case lag < 0:

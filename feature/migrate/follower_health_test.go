@@ -18,6 +18,7 @@ func TestFollowerIsUnhealthyUnlessItsLagIsKnownAndSmall(t *testing.T) {
 		"lag is unknown":       {LagMs: -1},
 		"unknown: no route":    {Phase: "saving", LagMs: -1, FirstCopy: true, Error: "no route"},
 		"was stopped":          {Phase: "stopped", LagMs: -1},
+		"neither the source":   {Phase: "fenced"},
 		"kvctl has taken over": {Phase: "external", LagMs: -1},
 		"source: a b":          {Phase: "diverged", Comparison: &kvdpb.StandbyComparison{Difference: "a\nb"}},
 	} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/feature/migrate/fence"
 	"github.com/kvd-io/kvd/feature/migrate/source"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -101,4 +102,29 @@ func (f *Follower) recordGap(ctx context.Context, follower *kvdpb.StandbyFollowe
 		return fmt.Errorf("record a gap: %w", err)
 	}
 	return nil
+}
+
+// readFence reports whether an interrupted cutover has left the source's writes blocked, and records
+// that for the status. The request passes through etcd's log, so it is sent only after a cutover.
+func (f *Follower) readFence(ctx context.Context, from *connection) (bool, error) {
+	if f.view().Standby().GetFences().GetComplete() {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	state, err := fence.Read(ctx, from.client)
+	if err == nil {
+		f.locked(func() { f.mu.fenced = state.Stands() })
+	}
+	return state.Stands(), err
+}
+
+// awaitUnfenced returns nil once the source accepts writes again.
+func (f *Follower) awaitUnfenced(ctx context.Context, from *connection) error {
+	for range timeutil.EveryAfter(ctx, sampleEvery) {
+		if fenced, err := f.readFence(ctx, from); err != nil || !fenced {
+			return err
+		}
+	}
+	return ctx.Err()
 }

@@ -228,7 +228,9 @@ type StandbyFollower struct {
 	// stopped is set by an operator, or when the standby has diverged.
 	Stopped bool `protobuf:"varint,3,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// incarnation is the incarnation ID of a kvd source, or 0.
-	Incarnation   uint64 `protobuf:"fixed64,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"fixed64,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// certified is set if the members present a client certificate to the source.
+	Certified     bool `protobuf:"varint,5,opt,name=certified,proto3" json:"certified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -289,6 +291,13 @@ func (x *StandbyFollower) GetIncarnation() uint64 {
 		return x.Incarnation
 	}
 	return 0
+}
+
+func (x *StandbyFollower) GetCertified() bool {
+	if x != nil {
+		return x.Certified
+	}
+	return false
 }
 
 // StandbySource tells the members how to connect to the source. It holds no credentials. If it is
@@ -440,8 +449,9 @@ func (x *StandbyGap) GetLastLost() int64 {
 // StandbyReport describes a standby whose members follow the source themselves.
 type StandbyReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// phase is "connecting", "saving", "copying", "following", "stopped", "diverged", or "external"
-	// while kvctl replicates. It is empty if the leader has not reported.
+	// phase is "connecting", "saving", "copying", "following", "stopped", "diverged", "external"
+	// while kvctl replicates, or "fenced" while an unfinished cutover blocks the source's writes. It
+	// is empty if the leader has not reported.
 	Phase string `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
 	// done and total are as in StandbyProgress.
 	Done  int64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
@@ -3360,12 +3370,13 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x04gaps\x18\x0f \x03(\v2\x11.kvdpb.StandbyGapR\x04gaps\x12\x16\n" +
 	"\x06copied\x18\x10 \x01(\x03R\x06copied\x12\x1d\n" +
 	"\n" +
-	"arrived_ms\x18\x11 \x01(\x03R\tarrivedMs\"\x93\x01\n" +
+	"arrived_ms\x18\x11 \x01(\x03R\tarrivedMs\"\xb1\x01\n" +
 	"\x0fStandbyFollower\x12,\n" +
 	"\x06source\x18\x01 \x01(\v2\x14.kvdpb.StandbySourceR\x06source\x12\x16\n" +
 	"\x06feeder\x18\x02 \x01(\x04R\x06feeder\x12\x18\n" +
 	"\astopped\x18\x03 \x01(\bR\astopped\x12 \n" +
-	"\vincarnation\x18\x04 \x01(\x06R\vincarnation\"G\n" +
+	"\vincarnation\x18\x04 \x01(\x06R\vincarnation\x12\x1c\n" +
+	"\tcertified\x18\x05 \x01(\bR\tcertified\"G\n" +
 	"\rStandbySource\x12\x18\n" +
 	"\acontext\x18\x01 \x01(\tR\acontext\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xa8\x01\n" +

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -56,4 +57,27 @@ func TestTenantDoesNotStartFollowingUsersThatItCannotHave(t *testing.T) {
 
 	must(testcluster.As(t, old, "root", "secret").AuthDisable(ctx)) // the users remain
 	tenant.run("standby", "start", "prod")
+}
+
+func TestStandbyRejectsClientsOnceItIsExposed(t *testing.T) {
+	t.Parallel()
+	ctx, dir := testContext(t), t.TempDir()
+	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, ClientTLS: must(cluster.NewCerts(dir))})
+	revision := must(testcluster.Client(t, old).Put(ctx, "secret", "1")).Header.Revision
+	contexts := writeFile(t, filepath.Join(dir, "contexts.yaml"),
+		fmt.Sprintf("contexts:\n  prod: {endpoints: %q, cacert: ca.crt, cert: client.crt, key: client.key}\n", old.Endpoints()[0]))
+	host := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--standby-contexts-file=" + contexts, "--tenant-domain=" + cluster.TenantDomain}})
+	admin, tenant := operator{t, host, nil}, operator{t, host, []string{"--tenant=a"}}
+	admin.run("tenant", "create", "a")
+	to := must(host.TenantClient("a", nil))
+	defer to.Close()
+	tenant.run("standby", "start", "prod")
+	awaitCurrent(t, to, revision)
+	tenant.run("standby", "stop")
+
+	admin.run("tenant", "set", "a", "--open")
+	require.ErrorContains(t, last(to.Get(ctx, "secret")), "any host could read")
+	require.ErrorContains(t, last(must(pb.NewMaintenanceClient(to.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})).Recv()), "any host could read")
+	admin.run("tenant", "set", "a", "--open=false")
+	require.Len(t, must(to.Get(ctx, "secret")).Kvs, 1)
 }

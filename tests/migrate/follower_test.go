@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/feature/migrate/fence"
+	"github.com/kvd-io/kvd/proto/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -362,4 +364,27 @@ func (s grantSpy) SendMsg(m any) error {
 		}
 	}
 	return s.ClientStream.SendMsg(m)
+}
+
+func TestStandbyReportsFenceOfKilledCutover(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
+	from := connect(t, old.Endpoints()...)
+	header := must(from.Put(ctx, "k", "1")).Header
+	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--standby-of=" + old.Endpoints()[0]}})
+	to, admin := connect(t, fresh.Endpoints()...), operator{t, fresh, nil}
+	awaitCurrent(t, to, header.Revision)
+
+	owner := &fence.Owner{Claim: alarmid.Forward.Claim(header.ClusterId, 1)}
+	must(kvdpb.NewStandbyAdminClient(to.ActiveConnection()).Follow(ctx, &kvdpb.StandbyFollow{
+		Source: header.ClusterId, Name: old.Endpoints()[0], Feeder: 1, Claim: owner.Claim, RecordsClaims: true,
+	}))
+	must(owner.Raise(ctx, from))
+	admin.run("standby", "start") // as the members do after a timeout
+	awaitCurrent(t, to, header.Revision)
+	admin.fails("has blocked the source's writes", "standby", "status")
+	admin.fails("migrate abort", "status")
+	require.NoError(t, owner.Lift(ctx, from))
+	waitFor(ctx, t, "the standby is healthy", func() bool { return last(admin.try("standby", "status")) == nil })
 }

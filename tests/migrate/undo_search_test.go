@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -100,4 +101,23 @@ func TestUndoIntoEtcdUntilTimeInBackup(t *testing.T) {
 	for key, value := range map[string]string{"app/a": "good", "app/b": "newer", "app/c": "newer"} {
 		u.requireValue(key, value)
 	}
+}
+
+func TestUserWithoutRootUndoesDeletionInEtcd(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	u := newUndoTarget(ctx, t, cluster.Options{Binary: binaries.etcd, Args: []string{"--bcrypt-cost=4"}})
+	own := [2]string{"/app/", "/app0"}
+	testcluster.EnableAuth(t, u.Client, "secret", testcluster.User{Name: "app", Password: "app", Role: "app", ReadWrite: own})
+	u.Client = testcluster.As(t, u.cluster, "root", "secret")
+	u.commit(clientv3.OpPut("/app/same", "1"))
+	u.putAndDelete("/app/a/key", "old")
+	standby := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{
+		"--standby-of=" + u.cluster.Endpoints()[0], "--standby-user=root", "--standby-password-file=" + writeFile(t, filepath.Join(t.TempDir(), "p"), "secret"),
+	}})
+	u.awaitCommand([]string{"--endpoints", standby.Endpoints()[0], "--user=root:secret"}, "standby", "status")
+	address := strings.TrimPrefix(standby.Endpoints()[0], "http://")
+	require.NotContains(t, u.refuses("must not contain a user", "/app/a/key --from http://app:hidden@%s", address), "hidden")
+	u.undo("/app/a/key --user app:app --standby-user app:app --from %s", address)
+	u.requireValue("/app/a/key", "old")
 }

@@ -111,10 +111,13 @@ func configFromFlags(global *command.GlobalFlags) (*clientv3.Config, error) {
 		return nil, WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	config.Logger = zap.NewNop() // the command reports the error itself
-	// The client applies its limit only to its own calls, and not to those of kvd's services.
-	limit := grpc.MaxCallRecvMsgSize(cmp.Or(global.MaxCallRecvMsgSize, math.MaxInt32))
-	config.DialOptions = append(config.DialOptions, grpc.WithDefaultCallOptions(limit))
+	config.DialOptions = append(config.DialOptions, ReceiveLimit(global))
 	return config, nil
+}
+
+// ReceiveLimit applies --max-recv-bytes to kvd's services, which would otherwise get gRPC's 4 MiB.
+func ReceiveLimit(global *command.GlobalFlags) grpc.DialOption {
+	return grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(cmp.Or(global.MaxCallRecvMsgSize, math.MaxInt32)))
 }
 
 // endpoints returns the SRV records of --discovery-srv, or else --endpoints.

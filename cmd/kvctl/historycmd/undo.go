@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
+	"github.com/kvd-io/kvd/config"
 	"github.com/kvd-io/kvd/feature/history"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -172,6 +173,9 @@ func (u *undoRun) check() error {
 		if _, err := cli.ParseTimeCandidates(text, u.now()); err != nil {
 			return err
 		}
+	}
+	if err := config.CheckEndpoints(standbyEndpoints(u.from)); err != nil {
+		return fmt.Errorf("--from: %w", err)
 	}
 	switch {
 	case u.searches() && (u.until != "" || u.req.Until != 0 || u.reverses != 0 || len(u.req.Key) == 0 && u.req.Namespace == ""):

@@ -143,7 +143,8 @@ func place() string {
 func (m *move) advise(err error) error {
 	var none *migrateclient.NoStandbyError
 	step := func(name string) string { return "`" + m.cluster.Command("migrate %s", name) + "`" }
-	next := ""
+	next, follower := "", m.now.GetStandby().GetFollower()
+	resumes := follower != nil && !follower.Stopped
 	switch {
 	case err == nil:
 		return nil
@@ -154,11 +155,15 @@ func (m *move) advise(err error) error {
 	case errors.Is(err, fence.ErrForeign):
 		next = foreignAdvice(err)
 	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed):
-		next = clientsAdvice + "; the check for clients may have stopped replication, so run " + step("start") + " again if it has exited"
+		if next = clientsAdvice; !resumes {
+			next += "; the check for clients may have stopped replication, so run " + step("start") + " again if it has exited"
+		}
 	case migrateclient.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
 	case errors.Is(err, migrateclient.ErrClosed):
 		next = "run " + step("abort") + " to allow writes at the source again, or " + step("switch") + " to resume the cutover"
+	case errors.Is(err, migrateclient.ErrNotSwitched) && resumes:
+		next = "the members resume following within a minute; after you have fixed the cause, run " + step("switch") + " again"
 	case errors.Is(err, migrateclient.ErrNotSwitched):
 		next = "run " + step("start") + " to resume replication; after you have fixed the cause, run " + step("switch") + " again"
 	case errors.Is(err, migrateclient.ErrTakenOver):
@@ -217,6 +222,9 @@ func (e *adviceError) Unwrap() error { return e.err }
 
 // otherSide holds the connection flags of a second cluster, such as the source of a migration.
 type otherSide struct {
+	// endpointsFlag is the flag with the endpoints, if it differs from flag.
+	endpointsFlag string
+
 	// flag is the name of the endpoints flag, such as "from", and the prefix of the other flags.
 	flag              string
 	endpoints         []string
@@ -241,23 +249,24 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 		return nil, cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s is missing: set it to the client URLs of the other cluster",
 			o.flag))
 	}
+	named := cmp.Or(o.endpointsFlag, o.flag)
 	config, err := clientv3.NewClientConfig(&clientv3.ConfigSpec{
 		Endpoints: o.endpoints, DialTimeout: global.DialTimeout, KeepAliveTime: global.KeepAliveTime, KeepAliveTimeout: global.KeepAliveTimeout,
 		Secure: &clientv3.SecureConfig{Cacert: o.cacert, Cert: o.cert, Key: o.key},
 	}, zap.NewNop())
 	if err != nil {
-		return nil, cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", o.flag, err))
+		return nil, cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", named, err))
 	}
-	o.tls = config.TLS
+	o.tls, config.DialOptions = config.TLS, append(config.DialOptions, cli.ReceiveLimit(global))
 	config.Logger = zap.NewNop() // the command reports the error itself
 	if err := cli.ReachAny(cmd.Context(), *config, cli.ReachTimeout(global)); err != nil {
-		return nil, fmt.Errorf("--%s: %w", o.flag, &otherClusterError{error: err, flag: o.flag})
+		return nil, fmt.Errorf("--%s: %w", named, &otherClusterError{error: err, flag: o.flag})
 	}
 	config.Username, config.Password, _ = strings.Cut(o.user, ":")
 	netutil.UseRelogin(config)
 	client, err := clientv3.New(*config)
 	if err != nil {
-		return nil, cli.WithExitCode(cobrautl.ExitBadConnection, errors.Join(fmt.Errorf("--%s", o.flag), err))
+		return nil, cli.WithExitCode(cobrautl.ExitBadConnection, errors.Join(fmt.Errorf("--%s", named), err))
 	}
 	return client, nil
 }

@@ -1,6 +1,9 @@
 package migratecmd
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -11,7 +14,7 @@ type StandbyFlags struct{ side otherSide }
 
 // Add registers the flags.
 func (f *StandbyFlags) Add(cmd *cobra.Command) {
-	f.side.flag = "standby"
+	f.side.flag, f.side.endpointsFlag = "standby", "from"
 	flags := cmd.Flags()
 	flags.StringVar(&f.side.user, "standby-user", "", "username:password for the standby")
 	flags.StringVar(&f.side.cacert, "standby-cacert", "", "CA bundle for verifying the standby's certificates")
@@ -21,7 +24,12 @@ func (f *StandbyFlags) Add(cmd *cobra.Command) {
 
 // Connect opens a client of the standby.
 func (f *StandbyFlags) Connect(cmd *cobra.Command, global *command.GlobalFlags, endpoints []string) (*clientv3.Client, error) {
-	f.side.endpoints = endpoints
+	f.side.endpoints = slices.Clone(endpoints)
+	for i, endpoint := range endpoints {
+		if !strings.Contains(endpoint, "://") && f.side.cacert+f.side.cert == "" { // as for --endpoints
+			f.side.endpoints[i] = "http://" + endpoint
+		}
+	}
 	return f.side.connect(cmd, global)
 }
 
