@@ -388,3 +388,21 @@ func TestStandbyReportsFenceOfKilledCutover(t *testing.T) {
 	require.NoError(t, owner.Lift(ctx, from))
 	waitFor(ctx, t, "the standby is healthy", func() bool { return last(admin.try("standby", "status")) == nil })
 }
+
+func TestCutoverBetweenClustersWithEqualIDs(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	old := start(ctx, t, cluster.Options{Binary: binaries.kvd, Token: "chart"})
+	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Token: "chart", Args: []string{
+		"--standby-of=" + old.Endpoints()[0],
+		"--initial-cluster=" + testcluster.InitialCluster(old.Members[0]), "--initial-advertise-peer-urls=" + old.Members[0].PeerURL,
+	}})
+	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
+	header := must(from.Put(ctx, "k", "1")).Header
+	awaitCurrent(t, to, header.Revision)
+	require.Equal(t, header.ClusterId, must(to.Get(ctx, "k")).Header.ClusterId)
+
+	operator{t, fresh, nil}.run("migrate", "switch", "--clients-moved", "--max-pause=1m")
+	require.Equal(t, "1", string(must(to.Put(ctx, "k", "2", clientv3.WithPrevKV())).PrevKv.Value))
+	require.ErrorIs(t, last(from.Put(ctx, "k", "3")), rpctypes.ErrCorrupt)
+}
