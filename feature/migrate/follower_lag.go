@@ -104,8 +104,8 @@ func (f *Follower) recordGap(ctx context.Context, follower *kvdpb.StandbyFollowe
 	return nil
 }
 
-// readFence reports whether an interrupted cutover has left the source's writes blocked, and records
-// that for the status. The request passes through etcd's log, so it is sent only after a cutover.
+// readFence reports whether an interrupted cutover has left the source's writes blocked, and
+// records that for the status. The request enters etcd's log, so it is sent only after a cutover.
 func (f *Follower) readFence(ctx context.Context, from *connection) (bool, error) {
 	if f.view().Standby().GetFences().GetComplete() {
 		return false, nil

@@ -66,7 +66,9 @@ func TestStandbyRejectsClientsOnceItIsExposed(t *testing.T) {
 	revision := must(testcluster.Client(t, old).Put(ctx, "secret", "1")).Header.Revision
 	contexts := writeFile(t, filepath.Join(dir, "contexts.yaml"),
 		fmt.Sprintf("contexts:\n  prod: {endpoints: %q, cacert: ca.crt, cert: client.crt, key: client.key}\n", old.Endpoints()[0]))
-	host := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--standby-contexts-file=" + contexts, "--tenant-domain=" + cluster.TenantDomain}})
+	host := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{
+		"--standby-contexts-file=" + contexts, "--tenant-domain=" + cluster.TenantDomain,
+	}})
 	admin, tenant := operator{t, host, nil}, operator{t, host, []string{"--tenant=a"}}
 	admin.run("tenant", "create", "a")
 	to := must(host.TenantClient("a", nil))

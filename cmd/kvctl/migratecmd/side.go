@@ -155,7 +155,8 @@ func (m *move) advise(err error) error {
 	case errors.Is(err, fence.ErrForeign):
 		next = foreignAdvice(err)
 	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed):
-		if next = clientsAdvice; !resumes {
+		next = clientsAdvice
+		if !resumes {
 			next += "; the check for clients may have stopped replication, so run " + step("start") + " again if it has exited"
 		}
 	case migrateclient.Diverged(err):
