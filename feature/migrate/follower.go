@@ -212,13 +212,10 @@ func (f *Follower) attempt(ctx context.Context, cluster uint64, follower *kvdpb.
 		},
 	})
 	// Read the fence before the standby can count as current.
-	fenced, err := f.readFence(ctx, from)
-	if err != nil {
+	if _, err := f.readFence(ctx, from); err != nil {
 		return err
 	}
-	if fenced {
-		group.Go(func() error { return f.awaitUnfenced(ctx, from) })
-	}
+	group.Go(func() error { return f.awaitUnfenced(ctx, from) })
 	group.Go(func() error { return replicator.Run(ctx) })
 	group.Go(func() error { return f.measure(ctx, reader, replicator, follower, lag) })
 	group.Go(func() error { return f.verifyRegularly(ctx, reader) })

@@ -70,8 +70,7 @@ func (u *undoRun) lastDeletion(versions history.Versions) (history.Deletion, err
 func (u *undoRun) findDeletionInBackup(ctx context.Context, newest archive.Wanted) error {
 	if u.etcd == nil {
 		// A kvd cluster has the later revisions in its own history.
-		own, _ := u.lastDeletion(clusterVersions(ctx, u.history))
-		if own.Began > newest.Revision {
+		if own, _ := u.lastDeletion(clusterVersions(ctx, u.history)); own.Began > newest.Revision {
 			return fmt.Errorf("the last deletion began at revision %d, but the backup ends at revision %d: omit --from, or give the time with --to",
 				own.Began, newest.Revision)
 		}

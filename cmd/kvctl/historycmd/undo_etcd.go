@@ -61,13 +61,12 @@ func (u *undoRun) runFromStandby(ctx context.Context, client, standby *clientv3.
 	if err != nil {
 		return u.explain(err)
 	}
-	copied := &u.etcd.store.Copy
 	record, reached, err := awaitStandby(ctx, standby, now.Header.Revision)
 	if err != nil {
 		return fmt.Errorf("--from %s: %w", output.OneLine(u.from), cli.ExplainError(err))
 	}
-	copied.Source, copied.Newest, u.gaps = record.GetSource(), reached, record.GetGaps()
-	if u.etcd.behind = now.Header.Revision - copied.Newest; u.etcd.behind > 0 {
+	u.etcd.store.Copy.Source, u.etcd.store.Copy.Newest, u.gaps = record.GetSource(), reached, record.GetGaps()
+	if u.etcd.behind = now.Header.Revision - reached; u.etcd.behind > 0 {
 		fmt.Fprintf(u.messages, "The standby is %s behind. kvctl reads those from the cluster.\n", output.FormatCount(u.etcd.behind, "revision"))
 	}
 	return u.runIntoEtcd(ctx)

@@ -154,11 +154,10 @@ func (m *move) advise(err error) error {
 		next = "run " + step("start") + " to make it a standby"
 	case errors.Is(err, fence.ErrForeign):
 		next = foreignAdvice(err)
-	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed):
+	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed) && resumes:
 		next = clientsAdvice
-		if !resumes {
-			next += "; the check for clients may have stopped replication, so run " + step("start") + " again if it has exited"
-		}
+	case errors.Is(err, migrateclient.ErrClients) && !errors.Is(err, migrateclient.ErrClosed):
+		next = clientsAdvice + "; the check for clients may have stopped replication, so run " + step("start") + " again if it has exited"
 	case migrateclient.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
 	case errors.Is(err, migrateclient.ErrClosed):
@@ -225,7 +224,6 @@ func (e *adviceError) Unwrap() error { return e.err }
 type otherSide struct {
 	// endpointsFlag is the flag with the endpoints, if it differs from flag.
 	endpointsFlag string
-
 	// flag is the name of the endpoints flag, such as "from", and the prefix of the other flags.
 	flag              string
 	endpoints         []string

@@ -1,7 +1,6 @@
 package migratecmd
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -24,7 +23,7 @@ func (f *StandbyFlags) Add(cmd *cobra.Command) {
 
 // Connect opens a client of the standby.
 func (f *StandbyFlags) Connect(cmd *cobra.Command, global *command.GlobalFlags, endpoints []string) (*clientv3.Client, error) {
-	f.side.endpoints = slices.Clone(endpoints)
+	f.side.endpoints = endpoints
 	for i, endpoint := range endpoints {
 		if !strings.Contains(endpoint, "://") && f.side.cacert+f.side.cert == "" { // as for --endpoints
 			f.side.endpoints[i] = "http://" + endpoint
