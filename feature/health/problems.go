@@ -360,6 +360,9 @@ func (j *problemFinder) notReadyAdvice() (advice, command string) {
 const (
 	// backupBehind is the lag of the continuous backup, in seconds, that counts as a problem.
 	backupBehind = 60
+	// backupFailing is the lag, in seconds, from which an error of the backup counts as a problem.
+	// An error that a change of leader causes ends sooner.
+	backupFailing = 10
 	// baseLate is the age, in seconds, above which the backup's newest base snapshot counts as a
 	// problem. A new snapshot is due every day.
 	baseLate = 2 * 24 * 60 * 60
@@ -396,6 +399,8 @@ func (j *problemFinder) backup() {
 		p.What = "the continuous backup cannot restore recent changes: its new timeline lacks a base snapshot"
 	case best.BaseRevision == 0 && best.Error != "":
 		p.What = "the continuous backup cannot be restored: it has no base snapshot"
+	case best.Error != "" && best.BehindSeconds >= backupFailing:
+		p.What = "the continuous backup is failing"
 	case best.Problem != "":
 		p.What, p.Advice = "the continuous backup has a problem: "+best.Problem, "check the backup storage. To see what can be restored, run"
 		j.found(p)

@@ -87,6 +87,9 @@ func TestEachFaultIsReportedWithAdvice(t *testing.T) {
 		{"backup without a base", func(s *kvdpb.StatusResponse, _ *census) {
 			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, Revision: 5, Error: "no room"}
 		}, kvdpb.Problem_BACKUP_BEHIND, "it has no base snapshot: m2 reports: no room", "kvctl backup status"},
+		{"backup that has just begun to fail", func(s *kvdpb.StatusResponse, _ *census) {
+			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, Revision: 5, BaseRevision: 2, BehindSeconds: 10, Error: "no directory"}
+		}, kvdpb.Problem_BACKUP_BEHIND, "is failing: m2 reports: no directory", "kvctl backup status"},
 		{"backup with lost files", func(s *kvdpb.StatusResponse, _ *census) {
 			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, Revision: 5, BaseRevision: 2, Problem: "files were removed"}
 		}, kvdpb.Problem_BACKUP_BEHIND, "has a problem: files were removed", "kvctl backup status"},

@@ -293,6 +293,22 @@ func TestBackupCatchesUpAfterStorageOutage(t *testing.T) {
 	})
 }
 
+func TestIdleBackupReportsStorageOutageWithinSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, s := newFake(t), &storetest.Memory{}
+		run(t, f, s, func(a *Archiver) {
+			f.write(1)
+			time.Sleep(15 * time.Second)
+			s.Fail(errors.New("the storage is away"))
+			time.Sleep(8 * time.Second)
+			require.Contains(t, a.Describe().Error, "the storage is away")
+			s.Fail(nil)
+			time.Sleep(15 * time.Second)
+			require.Empty(t, a.Describe().Error)
+		})
+	})
+}
+
 func TestBackupHasGapIfHistoryIsCompactedDuringStorageOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}

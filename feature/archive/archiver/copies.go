@@ -102,7 +102,10 @@ func (w *writer) checkCopies(ctx context.Context) error {
 	defer cancel()
 	own, err := w.listMarkers(short, w.timeline)
 	if err != nil {
-		return ctx.Err() // keep storing changes; the survey reports a storage that cannot be listed
+		// Keep storing changes; the survey reports a storage that cannot be listed. Make a heartbeat
+		// due, so that an idle writer finds out now whether it can still store files.
+		w.stored = time.Time{}
+		return ctx.Err()
 	}
 	// If this listing fails, the next survey finds the new timeline.
 	next, _ := w.listMarkers(short, archive.Timeline{Cluster: w.timeline.Cluster, Number: int(w.nextTimeline.Load())})
@@ -122,6 +125,7 @@ func (w *writer) checkCopies(ctx context.Context) error {
 		}
 	}
 	if len(archive.TimelineWriters(own)) == 0 {
+		syncutil.Wake(w.surveyNews) // other files may have gone with the marker
 		return w.mark(ctx, nil)
 	}
 	return nil
