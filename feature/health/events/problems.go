@@ -3,6 +3,7 @@ package events
 import (
 	"fmt"
 	"hash/fnv"
+	"regexp"
 	"slices"
 	"time"
 
@@ -37,24 +38,48 @@ func identify(p *kvdpb.Problem) problemID {
 	return id
 }
 
+// problemRecord is a problem's last event, with the time of the event that began the problem.
+type problemRecord struct {
+	*kvdpb.ClusterEvent
+	began time.Time
+}
+
 // problemEvents returns the last event of each problem. The log is the only record of which
 // problems have begun, so another member can end them.
-func (n *Node) problemEvents() (last map[problemID]*kvdpb.ClusterEvent, order []problemID) {
-	last = map[problemID]*kvdpb.ClusterEvent{}
+func (n *Node) problemEvents() (last map[problemID]problemRecord, order []problemID) {
+	last = map[problemID]problemRecord{}
 	req := &kvdpb.EventListRequest{Limit: eventlog.MaxListed, Kinds: []kvdpb.ClusterEvent_Kind{kvdpb.ClusterEvent_PROBLEM}}
 	for _, e := range slices.Backward(n.cfg.Log.List(req).Events) {
 		if e.Problem == nil { // a copy from an older release
 			continue
 		}
 		id := problemID{e.Problem.Kind, e.MemberId, e.Problem.Subject}
-		if last[id] == nil {
+		r, known := last[id]
+		if !known {
 			order = append(order, id)
 		}
-		if e.Problem.Sequence >= last[id].GetProblem().GetSequence() {
-			last[id] = e
+		if !r.lasts() {
+			r.began = time.UnixMicro(e.UnixMicros)
+		}
+		if e.Problem.Sequence >= r.GetProblem().GetSequence() {
+			last[id] = problemRecord{e, r.began}
 		}
 	}
 	return last, order
+}
+
+func (r problemRecord) lasts() bool { return r.ClusterEvent != nil && !r.Problem.Ended }
+
+// elapsed matches the words that say how long a problem has lasted so far, such as ", for 8 seconds".
+var elapsed = regexp.MustCompile(`,? for (\d+ (second|minute|hour|day)s?|(\d+[hms])+)\b`)
+
+// end returns the event that ends a problem. It omits the durations of the problem's first moments.
+func (r problemRecord) end() *kvdpb.ClusterEvent {
+	e := &kvdpb.ClusterEvent{Message: "ended: " + elapsed.ReplaceAllString(r.Message, ""), Shards: r.Shards}
+	if lasted := time.Since(r.began).Round(time.Second); lasted > 0 { // another member's clock may be ahead
+		e.Reason = fmt.Sprintf("it was reported for %v", lasted)
+	}
+	return e
 }
 
 // RecordProblems records the problems of a status that have begun, spread to more shards or ended.
@@ -83,13 +108,13 @@ func (n *Node) RecordProblems(s *kvdpb.StatusResponse) (unconfirmed bool) {
 			continue
 		}
 		current[id] = true
-		if e := last[id]; e == nil || e.Problem.Ended || p.ShardCount > e.Problem.ShardCount {
+		if e := last[id]; !e.lasts() || p.ShardCount > e.Problem.ShardCount {
 			record(id, false, p.ShardCount, &kvdpb.ClusterEvent{Message: p.What, Shards: p.Shards, Warning: true})
 		}
 	}
 	for _, id := range order {
-		if e := last[id]; !e.Problem.Ended && !current[id] && judges(s, id) && !lacksReport(s, id) {
-			record(id, true, 0, &kvdpb.ClusterEvent{Message: "ended: " + e.Message, Shards: e.Shards})
+		if e := last[id]; e.lasts() && !current[id] && judges(s, id) && !lacksReport(s, id) {
+			record(id, true, 0, e.end())
 		}
 	}
 	return len(n.unconfirmed) > 0

@@ -48,6 +48,21 @@ func TestEveryKindOfProblemHasAStartAndAnEnd(t *testing.T) {
 	})
 }
 
+func TestEndOfAProblemStatesItsWholeDuration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		for range 2 {
+			for shards := range uint32(2) {
+				n.lasting(t, statusWith(&kvdpb.Problem{Kind: kvdpb.Problem_MEMBER_DOWN, What: "m2 is down, for 1 second; more", ShardCount: shards}))
+				time.Sleep(14 * time.Second)
+			}
+			require.Equal(t, []string{"ended: m2 is down; more"}, n.lasting(t, statusWith()))
+			require.Equal(t, "it was reported for 28s", n.listed(t)[0].Reason)
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
 func TestProblemOfOneStatusLeavesNoEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
