@@ -1,12 +1,16 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	etcdversion "go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/admincmd"
 	"github.com/kvd-io/kvd/cmd/kvctl/backupcmd"
@@ -35,7 +39,7 @@ func newRoot() *cobra.Command {
 		newMoveLeaderCommand(global),
 		command.NewWatchCommand(),
 		newVersionCommand(),
-		command.NewLeaseCommand(),
+		newLeaseCommand(),
 		newMemberCommand(global),
 		backupcmd.NewSnapshotCommand(global),
 		newMirrorCommand(global),
@@ -76,6 +80,7 @@ func newRoot() *cobra.Command {
 	addAuthApply(root, global)
 	escapeNameLists(root, global)
 	trackOperations(root)
+	cli.AcceptDurations(root)
 	keepAbbreviation(root)
 	command.SetHelpCmdGroup(root)
 
@@ -96,11 +101,33 @@ func newRoot() *cobra.Command {
 func newVersionCommand() *cobra.Command {
 	cmd := command.NewVersionCommand()
 	etcdctl := cmd.Run
-	cmd.Run = func(cmd *cobra.Command, args []string) {
+	cmd.Run, cmd.RunE = nil, func(cmd *cobra.Command, args []string) error {
+		if cli.WantsJSON(cmd) {
+			return json.NewEncoder(cmd.OutOrStdout()).Encode(map[string]string{
+				"kvctl": version.Version, "etcdctl": etcdversion.Version, "api": etcdversion.APIVersion,
+			})
+		}
 		etcdctl(cmd, args)
-		fmt.Println("kvctl version:", version.Version)
+		_, err := fmt.Println("kvctl version:", version.Version)
+		return err
 	}
 	return cmd
+}
+
+// newLeaseCommand lets `lease grant` take its TTL as a duration too.
+func newLeaseCommand() *cobra.Command {
+	lease := command.NewLeaseCommand()
+	grant, _, _ := lease.Find([]string{"grant"}) // etcdctl has this command
+	grant.Short = "Creates a lease; the TTL is a number of seconds or a duration such as 1d"
+	grant.PreRunE = func(_ *cobra.Command, args []string) (err error) {
+		if len(args) == 1 {
+			if args[0], err = cli.InUnits(args[0], time.Second); err != nil {
+				return cli.WithExitCode(cobrautl.ExitBadArgs, err)
+			}
+		}
+		return nil
+	}
+	return lease
 }
 
 // rename replaces "etcdctl" with "kvctl" in the help texts of all subcommands. Links to

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
@@ -43,7 +44,11 @@ automatic operations are enabled. Changes take effect without a restart.`,
 		&cobra.Command{
 			Use: "set <name> <value>", Short: "Changes a setting", Args: cobra.ExactArgs(2),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return changeSetting(cmd, global, setRequest(args[0], args[1]))
+				value, err := settingValue(args[0], args[1])
+				if err != nil {
+					return cli.WithExitCode(cobrautl.ExitBadArgs, fmt.Errorf("%s: %w", args[0], err))
+				}
+				return changeSetting(cmd, global, setRequest(args[0], value))
 			},
 		},
 		&cobra.Command{
@@ -55,6 +60,15 @@ automatic operations are enabled. Changes take effect without a restart.`,
 	)
 	cluster.AddCommand(settings, newVersionsCommand(global))
 	return cluster
+}
+
+// settingValue rewrites a duration or a path in the form that the members accept for a setting.
+func settingValue(name, text string) (string, error) {
+	if text = strings.TrimSpace(text); name != "backup-target" || text == "" {
+		return cli.InUnits(text, cli.UnitOf(name))
+	}
+	target, err := cli.ParseBackupTarget(text)
+	return target.String(), err
 }
 
 // setRequest returns the request that gives a setting a value, as the list of settings shows it.
@@ -90,13 +104,19 @@ func changeSetting(cmd *cobra.Command, global *command.GlobalFlags, request *kvd
 	})
 }
 
-// replicasWarning returns a warning if the members lack the space for a replica count. s may be
-// nil.
+// replicasWarning returns a warning if the members lack the space for a replica count, or if the
+// count tolerates fewer failures than it suggests. s may be nil.
 func replicasWarning(s *kvdpb.StatusResponse, value string) string {
 	limit := int(s.GetCapacity().GetReplicaLimit())
-	if count, err := strconv.Atoi(value); err == nil && limit > 0 && count > limit {
+	switch count, err := strconv.Atoi(value); {
+	case err != nil:
+	case limit > 0 && count > limit:
 		return fmt.Sprintf("Warning: %d replicas do not fit: the members have the space for %d. "+
 			"Replicas stay missing until you add a member, free up space or lower the setting.", count, limit)
+	case count < clusterstate.DefaultReplicas:
+		return fmt.Sprintf("Warning: with %s, a shard is unavailable while any of its members is down. Use at least 3.", output.FormatCount(count, "replica"))
+	case count%2 == 0:
+		return fmt.Sprintf("Warning: %d replicas tolerate no more failures than %d. Use an odd number.", count, count-1)
 	}
 	return ""
 }

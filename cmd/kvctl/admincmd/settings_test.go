@@ -36,6 +36,11 @@ func TestSettingAnAutoDefaultResetsTheSetting(t *testing.T) {
 func TestReplicaCountThatDoesNotFitGetsAWarning(t *testing.T) {
 	s := &kvdpb.StatusResponse{Capacity: &kvdpb.StoreCapacity{ReplicaLimit: 4}}
 	require.Contains(t, replicasWarning(s, "5"), "5 replicas do not fit: the members have the space for 4")
-	require.Empty(t, replicasWarning(s, "4"))
+	require.Empty(t, replicasWarning(s, "3"))
 	require.Empty(t, replicasWarning(nil, "5"))
+}
+
+func TestReplicaCountThatToleratesFewFailuresGetsAWarning(t *testing.T) {
+	require.Contains(t, replicasWarning(nil, "2"), "unavailable while any of its members is down")
+	require.Contains(t, replicasWarning(nil, "4"), "no more failures than 3")
 }

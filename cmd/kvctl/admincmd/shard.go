@@ -169,6 +169,9 @@ lists all running operations with their reasons, and the needed operations that 
 				if err != nil {
 					return err
 				}
+				if cli.WantsJSON(cmd) {
+					return output.WriteJSON(cmd.OutOrStdout(), response)
+				}
 				// The decisions stand even if the list is unavailable.
 				list, err := admin.ListOperations(ctx, &kvdpb.ListOperationsRequest{})
 				if err != nil {

@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,15 +42,14 @@ after a restart. Specify "any" as the member to clear the preference.
 						return err
 					}
 				}
-				if _, err := admin.Transfer(ctx, &kvdpb.ShardTransferRequest{Id: id, MemberId: to}); err != nil {
+				response, err := admin.Transfer(ctx, &kvdpb.ShardTransferRequest{Id: id, MemberId: to})
+				if err != nil {
 					return err
 				}
 				if to == 0 {
-					_, err = fmt.Fprintf(cmd.OutOrStdout(), "Shard %d has no preferred owner\n", id)
-				} else {
-					_, err = fmt.Fprintf(cmd.OutOrStdout(), "Shard %d is owned by %s\n", id, args[1])
+					return cli.Report(cmd, response, "Shard %d has no preferred owner", id)
 				}
-				return err
+				return cli.Report(cmd, response, "Shard %d is owned by %s", id, args[1])
 			})
 		},
 	}
@@ -102,8 +100,7 @@ its progress. kvctl shard cancel can cancel it until the new replica becomes a v
 				if noWait {
 					done = "is moving"
 				}
-				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Shard %d %s from %s to %s as replica %d\n", id, done, args[1], args[2], response.ReplicaId)
-				return err
+				return cli.Report(cmd, response, "Shard %d %s from %s to %s as replica %d", id, done, args[1], args[2], response.ReplicaId)
 			})
 		},
 	}
@@ -176,8 +173,7 @@ point, after which it always runs to completion:
 				if err != nil {
 					return err
 				}
-				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Cancelled: %s\n", output.OneLine(response.Cancelled))
-				return err
+				return cli.Report(cmd, response, "Cancelled: %s", output.OneLine(response.Cancelled))
 			})
 		},
 	}
@@ -219,11 +215,9 @@ cancel can cancel it until the old replica starts to leave.
 				}
 				name := nameOfMember(ctx, client, response.MemberId)
 				if noWait {
-					_, err = fmt.Fprintf(cmd.OutOrStdout(), "Shard %d is being rebuilt on %s\n", id, name)
-				} else {
-					_, err = fmt.Fprintf(cmd.OutOrStdout(), "Shard %d is rebuilt on %s as replica %d\n", id, name, response.ReplicaId)
+					return cli.Report(cmd, response, "Shard %d is being rebuilt on %s", id, name)
 				}
-				return err
+				return cli.Report(cmd, response, "Shard %d is rebuilt on %s as replica %d", id, name, response.ReplicaId)
 			})
 		},
 	}

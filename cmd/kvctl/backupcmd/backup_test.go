@@ -15,7 +15,7 @@ func TestParseDays(t *testing.T) {
 	days, err := parseDays("30d")
 	require.NoError(t, err)
 	require.Equal(t, 30, days)
-	for _, text := range []string{"0d", "-1d", "3w", "d", "1.5d"} {
+	for _, text := range []string{"0d", "-1d", "3h", "d", "1.5d"} {
 		_, err := parseDays(text)
 		require.ErrorContains(t, err, "not a number of days", text)
 	}
@@ -27,7 +27,7 @@ func TestBackupRejectsInvalidArguments(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"start", "/mnt/backups"}, "it has to be file:///directory or s3://bucket/prefix"},
+		{[]string{"start", "ftp://host/backups"}, "it has to be file:///directory or s3://bucket/prefix"},
 		{[]string{"start", "s3://a:b@bucket/x"}, "holds no credentials"},
 		{[]string{"start", "file:///mnt", "--keep", "soon"}, "not a number of days"},
 		{[]string{"start", "file:///mnt", "--encrypt-to", "age1typo"}, "cannot be read"},

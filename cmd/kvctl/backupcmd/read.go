@@ -68,7 +68,7 @@ func (f *ReadFlags) allowLostState(cmd *cobra.Command) {
 
 // open opens the backup at a URL and selects the timelines of one cluster.
 func (f *ReadFlags) open(ctx context.Context, url string, s backupclient.Selection, notes io.Writer) (*backupclient.Backup, error) {
-	where, err := backuptarget.Parse(url)
+	where, err := cli.ParseBackupTarget(url)
 	if err != nil {
 		return nil, cli.WithExitCode(cobrautl.ExitBadArgs, err)
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/cmd/kvctl/tenantcmd"
-	"github.com/kvd-io/kvd/config/backuptarget"
 	backupclient "github.com/kvd-io/kvd/feature/archive/client"
 	tenantclient "github.com/kvd-io/kvd/feature/tenant/client"
 )
@@ -89,7 +88,7 @@ func readRebuildFlags(r *backupclient.Rebuild, at, to string, keys []string) (er
 		return errors.New("--only is empty: name a tenant")
 	}
 	if to != "" {
-		where, err := backuptarget.Parse(to)
+		where, err := cli.ParseBackupTarget(to)
 		if err != nil {
 			return fmt.Errorf("--backup-to: %w", err)
 		}

@@ -29,6 +29,7 @@ func newBackupStartCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:   "start <url>",
 		Short: "Starts the continuous backup, or changes its target, retention or encryption",
 		Long: `Starts backing up every change to ` + backuptarget.Schemes + `, with a lag of at most 10 seconds.
+Every backup command also accepts a directory's path in place of its URL.
 
 One member writes the backup, and another takes over if it fails, so every member must be able to reach the target.
 A directory must already exist and be mounted on all members. The members check a new target first. If none can write
@@ -38,7 +39,7 @@ With --encrypt-to, members write files that they cannot read. Restore, verify an
 it outside the cluster. "age-keygen -o key.txt" creates a private key and prints its public key.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			where, err := backuptarget.Parse(args[0])
+			where, err := cli.ParseBackupTarget(args[0])
 			if err != nil {
 				return cli.WithExitCode(cobrautl.ExitBadArgs, err)
 			}
@@ -91,10 +92,10 @@ func stopBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 func snapshotBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 		resp, err := kvdpb.NewBackupAdminClient(f.Host).Snapshot(cmd.Context(), &kvdpb.BackupSnapshotRequest{})
-		if err == nil {
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Stored a base snapshot of revision %d.\n", resp.Revision)
+		if err != nil {
+			return err
 		}
-		return err
+		return cli.Report(cmd, resp, "Stored a base snapshot of revision %d.", resp.Revision)
 	})
 }
 
@@ -134,7 +135,8 @@ func parseDays(text string) (int, error) {
 	if text == "" {
 		return 0, nil
 	}
-	days, err := strconv.Atoi(strings.TrimSuffix(text, "d"))
+	number, _ := cli.InUnits(text, cli.Day) // empty after an error, which Atoi rejects
+	days, err := strconv.Atoi(number)
 	if err != nil || days < 1 {
 		return 0, fmt.Errorf("--keep %q is not a number of days, such as 30d", text)
 	}

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"time"
@@ -34,6 +35,9 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 			defer stop()
 			out := cmd.OutOrStdout()
 			v := backupclient.Verifier{TempDir: cli.TempDir(), Say: output.LinePrinter(out), Verified: func(v *archive.Verified) { _ = showVerified(out, v) }}
+			if cli.WantsJSON(cmd) {
+				v.Verified = func(v *archive.Verified) { _ = writeVerified(out, v) }
+			}
 			v.SkipTenants = !tenants
 			if len(args) == 0 {
 				return withCluster(cmd, global, func(f tenantclient.Fleet) error {
@@ -52,6 +56,16 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 	from.Add(verify.Flags())
 	verify.Flags().BoolVar(&tenants, "tenants", true, "also verify the tenants, and fail if one is missing")
 	return verify
+}
+
+func writeVerified(w io.Writer, v *archive.Verified) error {
+	gaps := []map[string]int64{}
+	for _, gap := range v.Gaps {
+		gaps = append(gaps, map[string]int64{"fromRevision": gap.From, "toRevision": gap.To})
+	}
+	return json.NewEncoder(w).Encode(map[string]any{
+		"fromRevision": v.From, "toRevision": v.To, "gaps": gaps, "files": v.Files, "changes": v.Changes, "hashes": v.Hashes, "keys": v.Keys,
+	})
 }
 
 func showVerified(w io.Writer, v *archive.Verified) error {

@@ -3,10 +3,13 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/config/backuptarget"
 )
 
 // ParseKey parses a key argument. An argument that begins with a double quote is a Go string
@@ -44,6 +47,19 @@ func ParsePrefix(args []string) ([]byte, error) {
 		return nil, WithExitCode(cobrautl.ExitBadArgs, err)
 	}
 	return prefix, nil
+}
+
+// ParseBackupTarget parses a backup URL, or the path of a directory. A relative path with a colon
+// must begin with a dot, so that a mistyped URL is not taken for a directory.
+func ParseBackupTarget(argument string) (backuptarget.Target, error) {
+	if strings.IndexAny(argument, "/.") == 0 || argument != "" && !strings.Contains(argument, ":") {
+		directory, err := filepath.Abs(argument)
+		if err != nil {
+			return backuptarget.Target{}, err
+		}
+		argument = backuptarget.Target{Directory: directory}.String()
+	}
+	return backuptarget.Parse(argument)
 }
 
 // MaxLimit is the maximum --limit of the diagnostic commands.

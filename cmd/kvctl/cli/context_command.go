@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -103,6 +104,7 @@ func listContexts(cmd *cobra.Command, _ []string) error {
 	}
 	table := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "CURRENT\tNAME\tENDPOINTS\tUSER\tCERTIFICATE\tTENANT")
+	all := []map[string]any{}
 	for _, name := range file.Names() {
 		c, mark := file.Contexts[name], ""
 		if name == file.Current {
@@ -110,8 +112,14 @@ func listContexts(cmd *cobra.Command, _ []string) error {
 		}
 		user, _, _ := strings.Cut(c.User, ":") // never print a password
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", mark, name, strings.Join(c.Endpoints, ","), user, c.Cert, c.Tenant)
+		all = append(all, map[string]any{"current": mark != "", "name": name, "endpoints": c.Endpoints, "user": user, "cert": c.Cert, "tenant": c.Tenant})
 	}
-	if err := table.Flush(); err != nil || file.Current == "" {
+	if WantsJSON(cmd) {
+		err = json.NewEncoder(cmd.OutOrStdout()).Encode(all)
+	} else {
+		err = table.Flush()
+	}
+	if err != nil || file.Current == "" {
 		return err
 	}
 	_, err = file.Get(file.Current) // reports a current context that is unknown or invalid

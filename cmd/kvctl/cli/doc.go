@@ -12,12 +12,15 @@
 // endpoint use ClientConfig and AddCredentials. Guard, PrepareTarget, PrepareForEtcdctl, pinFlags
 // and Redirect adapt etcdctl's commands, which create their own clients.
 //
+// With -w json, the root command turns every line of text on a command's standard output into JSON.
+// A command whose result scripts need prints its own JSON instead, for example with Report.
+//
 // Operation adds a progress line to a command, and says what a timeout or Ctrl-C leaves behind.
 //
 // Commands never exit the process. They return an error, which can carry an exit code (errors.go).
 // Most codes are etcdctl's, from its package cobrautl.
 //
 // This package also parses the arguments that several commands accept: keys, prefixes, limits,
-// times and members. It accepts every key in the form in which package output prints it. Package
-// clitest supports the tests of commands.
+// times, durations, backup targets and members. It accepts every key in the form in which package
+// output prints it. Package clitest supports the tests of commands.
 package cli

@@ -28,8 +28,7 @@ func Guarded(run func(*cobra.Command, []string), global *command.GlobalFlags) fu
 		if err := PrepareTarget(cmd, global); err != nil {
 			return err
 		}
-		run(cmd, args)
-		return nil
+		return runEtcdctl(run, cmd, args)
 	}
 }
 

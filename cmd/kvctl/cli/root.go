@@ -31,6 +31,9 @@ func NewRoot() (*cobra.Command, *command.GlobalFlags) {
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			// The command line has been parsed, so do not print the usage text for later errors.
 			cmd.SilenceUsage = true
+			if err := applyFormat(cmd, global); err != nil {
+				return err
+			}
 			if err := resolveTarget(cmd, global); err != nil {
 				return WithExitCode(cobrautl.ExitBadArgs, err)
 			}
@@ -72,10 +75,10 @@ func addGlobalFlags(root *cobra.Command, global *command.GlobalFlags) {
 	flags.String(contextsFileFlag, "", "path of the contexts file (default: ~/.config/kvctl/contexts.yaml)")
 	flags.String(passwordFileFlag, "", "read the password of --user from this file")
 	flags.BoolVar(&global.Debug, "debug", false, "enable client-side debug logging")
-	flags.StringVarP(&global.OutputFormat, "write-out", "w", "simple", "set the output format (fields, json, protobuf, simple, table)")
+	flags.StringVarP(&global.OutputFormat, formatFlag, "w", "simple", "set the output format (fields, json, protobuf, simple, table)")
 	flags.BoolVar(&global.IsHex, "hex", false, "print byte strings as hex encoded strings")
 	formats := []string{"fields", "json", "protobuf", "simple", "table"}
-	if err := root.RegisterFlagCompletionFunc("write-out", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveDefault)); err != nil {
+	if err := root.RegisterFlagCompletionFunc(formatFlag, cobra.FixedCompletions(formats, cobra.ShellCompDirectiveDefault)); err != nil {
 		panic(err) // cannot happen: the flag was defined above
 	}
 

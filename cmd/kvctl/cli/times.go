@@ -3,10 +3,8 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -26,7 +24,7 @@ func ParseTimeCandidates(text string, now time.Time) ([]time.Time, error) {
 	if t, err := time.Parse(time.RFC3339, text); err == nil {
 		return pastTimes(now, t)
 	}
-	if ago, ok := readAgo(text); ok {
+	if ago, ok := parseDuration(strings.TrimSuffix(text, "ago")); ok {
 		return pastTimes(now, now.Add(-ago))
 	}
 	if m := zonedTime.FindStringSubmatch(text); m != nil {
@@ -60,34 +58,7 @@ func ParseTimeCandidates(text string, now time.Time) ([]time.Time, error) {
 	return nil, fmt.Errorf("%q is not a valid time: write it like 14:05, \"yesterday 14:05\", \"2026-12-23 14:05\" or 10m", text)
 }
 
-var (
-	agoPart   = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(ms|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|weeks?)(?: +|$|(\d))`)
-	zonedTime = regexp.MustCompile(`^(\d{4}-\d\d-\d\d \d\d:\d\d(?::\d\d)?) *([A-Za-z]+|[+-]\d\d(?::?\d\d)?)$`)
-	agoUnits  = map[byte]time.Duration{'s': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour}
-)
-
-// readAgo reads a period such as "1h30m", "1d" or "10 minutes ago".
-func readAgo(text string) (ago time.Duration, ok bool) {
-	text = strings.TrimSpace(strings.TrimSuffix(text, "ago"))
-	if ago, err := time.ParseDuration(text); err == nil {
-		return ago, ago >= 0
-	}
-	for total := 0.0; ; {
-		m := agoPart.FindStringSubmatch(text)
-		if m == nil {
-			return 0, false
-		}
-		unit := agoUnits[m[2][0]]
-		if m[2] == "ms" {
-			unit = time.Millisecond
-		}
-		number, _ := strconv.ParseFloat(m[1], 64) // the pattern has validated the number
-		total += number * float64(unit)
-		if text = text[len(m[0])-len(m[3]):]; text == "" {
-			return time.Duration(total), total < math.MaxInt64
-		}
-	}
-}
+var zonedTime = regexp.MustCompile(`^(\d{4}-\d\d-\d\d \d\d:\d\d(?::\d\d)?) *([A-Za-z]+|[+-]\d\d(?::?\d\d)?)$`)
 
 // readZoned parses a date and time with a time zone, in the format that output.FormatTime prints.
 // Zone abbreviations are ambiguous, so it accepts only UTC, this machine's own abbreviations, and

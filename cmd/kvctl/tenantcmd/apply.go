@@ -1,6 +1,7 @@
 package tenantcmd
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
@@ -44,19 +46,19 @@ func (t tenantCommands) withFleet(cmd *cobra.Command, work func(f tenantclient.F
 func (t tenantCommands) export() *cobra.Command {
 	return &cobra.Command{
 		Use:   "export",
-		Short: "Prints the definitions of all tenants as YAML",
+		Short: "Prints the definitions of all tenants as YAML or JSON",
 		Long: `Prints the name, port, access settings, limits and cluster settings of every tenant, in the format that kvctl tenant apply reads.
 The output does not include keys, users, backup settings or deleted tenants. If the settings of a tenant cannot be read, export
 leaves them out and exits with code 1.`,
 		Example: "  kvctl tenant export > tenants.yaml",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return t.withFleet(cmd, func(f tenantclient.Fleet, _ bool) error {
+			return t.withFleet(cmd, func(f tenantclient.Fleet, asJSON bool) error {
 				current, err := f.Read(cmd.Context(), func(string) bool { return true })
 				if err != nil {
 					return err
 				}
-				errs := []error{tenantspec.Write(cmd.OutOrStdout(), current.Tenants)}
+				errs := []error{writeDefinitions(cmd.OutOrStdout(), current.Tenants, asJSON)}
 				for _, one := range current.Tenants {
 					errs = append(errs, current.Unread[one.Name])
 				}
@@ -64,6 +66,19 @@ leaves them out and exits with code 1.`,
 			})
 		},
 	}
+}
+
+// writeDefinitions prints tenants' definitions. Their JSON form is also valid input for apply.
+func writeDefinitions(w io.Writer, tenants []*tenantspec.Tenant, asJSON bool) error {
+	if !asJSON {
+		return tenantspec.Write(w, tenants)
+	}
+	var text bytes.Buffer
+	var definitions any
+	if err := errors.Join(tenantspec.Write(&text, tenants), yaml.Unmarshal(text.Bytes(), &definitions)); err != nil {
+		return err
+	}
+	return json.NewEncoder(w).Encode(definitions)
 }
 
 func (t tenantCommands) apply() *cobra.Command {
