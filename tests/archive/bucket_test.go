@@ -10,23 +10,30 @@ import (
 	testify "github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/config/backuptarget"
 	"github.com/kvd-io/kvd/feature/archive/store"
 	"github.com/kvd-io/kvd/feature/archive/storetest"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 type assert = testify.CollectT
 
+// targetIn returns the backup target for a prefix in the server's bucket.
+func targetIn(w *testcluster.S3, prefix string) backuptarget.Target {
+	return backuptarget.Target{Bucket: testcluster.S3Bucket, Prefix: prefix, Region: testcluster.S3Region, Endpoint: w.Endpoint()}
+}
+
 // TestContinuousBackupWorksWithRealS3Server runs all S3 tests against one server, because starting
 // the server takes longer than most of the tests.
 func TestContinuousBackupWorksWithRealS3Server(t *testing.T) {
-	w := startSeaweed(t)
+	w := testcluster.StartS3(t)
 	t.Run("storage away", func(t *testing.T) { testStorageAway(t, w) })
 	t.Run("guides", func(t *testing.T) { testGuides(t, w) })
 	t.Run("bucket", func(t *testing.T) { testBucket(t, w) })
 }
 
-func testBucket(t *testing.T, w *seaweed) {
-	s, err := store.Open(t.Context(), w.place("a store/ä"))
+func testBucket(t *testing.T, w *testcluster.S3) {
+	s, err := store.Open(t.Context(), targetIn(w, "a store/ä"))
 	require.NoError(t, err)
 	storetest.Check(t, s)
 
@@ -44,14 +51,14 @@ func testBucket(t *testing.T, w *seaweed) {
 	want := sha256.Sum256(large)
 	require.Equal(t, want[:], sum.Sum(nil))
 
-	missing := w.place("")
+	missing := targetIn(w, "")
 	missing.Bucket = "nobodys"
 	_, err = store.Open(t.Context(), missing)
 	require.ErrorContains(t, err, "no bucket nobodys")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-	_, err = store.Open(t.Context(), w.place(""))
-	require.ErrorContains(t, err, "bucket "+bucketName)
+	_, err = store.Open(t.Context(), targetIn(w, ""))
+	require.ErrorContains(t, err, "bucket "+testcluster.S3Bucket)
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
-	_, err = store.Open(t.Context(), w.place(""))
+	_, err = store.Open(t.Context(), targetIn(w, ""))
 	require.ErrorContains(t, err, "there are no credentials")
 }

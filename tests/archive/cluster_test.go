@@ -16,10 +16,10 @@ import (
 
 // testStorageAway stops the S3 server for a while and kills the member that writes the backup. The
 // backup must have no gap afterward.
-func testStorageAway(t *testing.T, w *seaweed) {
+func testStorageAway(t *testing.T, w *testcluster.S3) {
 	kvctl := testcluster.Kvctl.Path(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m", "--unsafe-no-fsync"}})
-	place := w.place("store").String()
+	place := targetIn(w, "store").String()
 	run := func(args ...string) (string, error) {
 		out, err := c.Kvctl(t.Context(), kvctl, append(args, "--command-timeout=30s")...)
 		return string(out), err
@@ -65,7 +65,7 @@ func testStorageAway(t *testing.T, w *seaweed) {
 	write(20)
 	first := ""
 	require.EventuallyWithT(t, func(c *assert) { first = writer(c, 0) }, testcluster.Timeout, time.Second)
-	w.stop()
+	w.Stop()
 	middle := write(20)
 	for _, m := range c.Members {
 		if m.Name == first {
@@ -76,7 +76,7 @@ func testStorageAway(t *testing.T, w *seaweed) {
 	// Compact, as Kubernetes does every five minutes. Replicas keep what the backup still needs.
 	_, err := cli.Compact(t.Context(), last)
 	require.NoError(t, err)
-	w.start(t)
+	w.Start(t)
 	require.EventuallyWithT(t, func(c *assert) { writer(c, last) }, testcluster.Timeout, time.Second)
 
 	out, err := run("backup", "verify")

@@ -20,11 +20,11 @@ var commandLine = regexp.MustCompile(`(?m)^ *kvctl .*s3://bucket/.*$`)
 
 // testGuides runs every command in the backup guides that names an S3 bucket. tests/firstday runs
 // the other commands of these guides, and the commands of the tenant guide.
-func testGuides(t *testing.T, w *seaweed) {
-	endpoint, dir := w.place("").Endpoint, t.TempDir()
+func testGuides(t *testing.T, w *testcluster.S3) {
+	endpoint, dir := w.Endpoint(), t.TempDir()
 	// Make S3 URLs that specify no endpoint also refer to the test server.
 	t.Setenv("AWS_ENDPOINT_URL_S3", endpoint)
-	t.Setenv("AWS_REGION", region)
+	t.Setenv("AWS_REGION", testcluster.S3Region)
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--unsafe-no-fsync"}})
 	testcluster.AwaitNewestLevel(t, c)
 	kvctl, err := filepath.Abs(testcluster.Kvctl.Path(t))
@@ -47,7 +47,7 @@ func testGuides(t *testing.T, w *seaweed) {
 		require.NotEmpty(t, commands, heading)
 		for _, command := range commands {
 			run(strings.NewReplacer(
-				"s3://bucket/store", "s3://"+bucketName+"/"+strings.ReplaceAll(heading, " ", "-"), "https://s3.example.com", endpoint,
+				"s3://bucket/store", "s3://"+testcluster.S3Bucket+"/"+strings.ReplaceAll(heading, " ", "-"), "https://s3.example.com", endpoint,
 				"--at 14:05", fmt.Sprint("--rev ", revision),
 			).Replace(regexp.MustCompile(`age1\w+`).ReplaceAllString(command, recipient)))
 			if !strings.Contains(command, "backup start") {

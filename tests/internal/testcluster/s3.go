@@ -1,80 +1,90 @@
-package archive
+package testcluster
 
 import (
 	"context"
 	"fmt"
-	"net/url"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/config/backuptarget"
 	"github.com/kvd-io/kvd/internal/testutil"
-	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-const (
-	keyID, secret = "kvd-test", "kvd-test-secret"
-	bucketName    = "backups"
-	region        = "us-east-1"
-)
+// S3Bucket is the only bucket of an S3 server, and S3Region is its region.
+const S3Bucket, S3Region = "backups", "us-east-1"
 
-const identities = `{"identities": [{"name": "kvd", "actions": ["Admin", "Read", "Write", "List"],
-  "credentials": [{"accessKey": "` + keyID + `", "secretKey": "` + secret + `"}]}]}`
+const s3KeyID, s3Secret = "kvd-test", "kvd-test-secret"
 
-// seaweed is an S3 server that can be stopped and started again.
-type seaweed struct {
+const s3Identities = `{"identities": [{"name": "kvd", "actions": ["Admin", "Read", "Write", "List"],
+  "credentials": [{"accessKey": "` + s3KeyID + `", "secretKey": "` + s3Secret + `"}]}]}`
+
+// S3 is a SeaweedFS server that can be stopped and started again.
+type S3 struct {
 	binary, dir string
 	ports       []string
 	process     *exec.Cmd
 }
 
-// startSeaweed starts an S3 server with an empty bucket. It puts the credentials into the
+// StartS3 starts an S3 server with an empty bucket. It puts the credentials into the
 // environment, for this process and its child processes.
-func startSeaweed(t *testing.T) *seaweed {
+func StartS3(t *testing.T) *S3 {
 	t.Helper()
 	binary := os.Getenv("KVD_TEST_SEAWEEDFS")
 	if binary == "" {
 		t.Skip("KVD_TEST_SEAWEEDFS names no S3 server: see make test-archive")
 	}
-	w := &seaweed{binary: binary, dir: t.TempDir()}
+	w := &S3{binary: binary, dir: t.TempDir()}
 	for range 8 {
 		port, err := testutil.ReservePort()
 		require.NoError(t, err)
 		t.Cleanup(port.Release)
 		w.ports = append(w.ports, strconv.Itoa(port.Number))
 	}
-	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "identities.json"), []byte(identities), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(w.dir, "identities.json"), []byte(s3Identities), 0o600))
 	require.NoError(t, os.Mkdir(filepath.Join(w.dir, "data"), 0o700))
 	for name, value := range map[string]string{
-		"AWS_ACCESS_KEY_ID": keyID, "AWS_SECRET_ACCESS_KEY": secret, "AWS_SESSION_TOKEN": "",
+		"AWS_ACCESS_KEY_ID": s3KeyID, "AWS_SECRET_ACCESS_KEY": s3Secret, "AWS_SESSION_TOKEN": "",
 		"AWS_SHARED_CREDENTIALS_FILE": filepath.Join(w.dir, "none"), "NO_PROXY": "127.0.0.1",
 	} {
 		t.Setenv(name, value)
 	}
-	w.start(t)
-	t.Cleanup(w.stop)
-	client, err := minio.New("127.0.0.1:"+w.ports[0], &minio.Options{
-		Creds: credentials.NewStaticV4(keyID, secret, ""), Region: region, BucketLookup: minio.BucketLookupPath, MaxRetries: 1,
-	})
-	require.NoError(t, err)
-	require.EventuallyWithT(t, func(c *assert) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		require.NoError(c, client.MakeBucket(ctx, bucketName, minio.MakeBucketOptions{Region: region}))
-	}, testcluster.Timeout, 200*time.Millisecond)
+	w.Start(t)
+	t.Cleanup(w.Stop)
+	// A bucket is a directory of the filer. Not all modules that import this package have an S3
+	// client.
+	awaitSuccess(t, http.MethodPost, "http://127.0.0.1:"+w.ports[6]+"/buckets/"+S3Bucket+"/")
+	awaitSuccess(t, http.MethodGet, w.Endpoint()+"/status")
 	return w
 }
 
-func (w *seaweed) start(t *testing.T) {
+// awaitSuccess repeats a request without a body until it succeeds.
+func awaitSuccess(t *testing.T, method, url string) {
+	t.Helper()
+	Eventually(t, func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, method, url, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode >= http.StatusMultipleChoices {
+			return fmt.Errorf("%s %s: %s", method, url, resp.Status)
+		}
+		return nil
+	})
+}
+
+// Start starts the server with the data that it had.
+func (w *S3) Start(t *testing.T) {
 	t.Helper()
 	log, err := os.OpenFile(filepath.Join(w.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(t, err)
@@ -94,8 +104,8 @@ func (w *seaweed) start(t *testing.T) {
 	require.NoError(t, w.process.Start())
 }
 
-// stop kills the server, as in a crash. Its stored data is kept.
-func (w *seaweed) stop() {
+// Stop kills the server, as in a crash. Its stored data is kept.
+func (w *S3) Stop() {
 	if w.process != nil {
 		_ = w.process.Process.Kill() // it may have ended
 		_ = w.process.Wait()
@@ -103,8 +113,5 @@ func (w *seaweed) stop() {
 	}
 }
 
-// place returns the backup target for a prefix in the test bucket.
-func (w *seaweed) place(prefix string) backuptarget.Target {
-	endpoint := url.URL{Scheme: "http", Host: "127.0.0.1:" + w.ports[0]}
-	return backuptarget.Target{Bucket: bucketName, Prefix: prefix, Region: region, Endpoint: endpoint.String()}
-}
+// Endpoint returns the URL of the server's S3 API.
+func (w *S3) Endpoint() string { return "http://127.0.0.1:" + w.ports[0] }
