@@ -24,7 +24,8 @@
 //
 // The console loads nothing from other hosts, works behind a path prefix, and runs under a content
 // security policy that allows only its own scripts. It treats everything that clients have stored
-// as text.
+// as text. It marks its data as stale once the member stops responding. A dialog for a key acts on
+// the version that it shows, and keeps typed text until the user discards it.
 //
 // # What it must never do
 //

@@ -53,7 +53,7 @@ func browse(t *testing.T, file string, c *cluster.Cluster, env ...string) {
 	cmd := exec.CommandContext(ctx, "node", "--test", "--test-reporter=spec", filepath.Join("browser", file))
 	cmd.Dir = front
 	cmd.Env = append(os.Environ(), "KVD_TEST_CHROMIUM="+chromium, "KVD_TEST_DEEDS="+deeds.URL,
-		"KVD_TEST_CONSOLE="+c.Members[0].ClientURL+"/console/")
+		"KVD_TEST_CONSOLE="+c.Members[0].ClientURL+"/console/", "KVD_TEST_KVCTL="+testcluster.Kvctl.Path(t))
 	cmd.Env = append(cmd.Env, env...) // of a variable that is there twice the last one counts
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
@@ -79,6 +79,8 @@ func deeds(c *cluster.Cluster) http.Handler {
 		})
 	}
 	handle("kill", func(_ context.Context, m *cluster.Member) error { return m.Kill() })
+	handle("freeze", func(_ context.Context, m *cluster.Member) error { return m.Pause() })
+	handle("thaw", func(_ context.Context, m *cluster.Member) error { return m.Resume() })
 	handle("start", func(ctx context.Context, m *cluster.Member) error {
 		if err := m.Start(); err != nil {
 			return err

@@ -345,8 +345,6 @@ test('authentication can be enabled, and a user with limited permissions sees on
   await fill('Grant role', { Role: 'root' }, 'Grant')
   await page.getByRole('button', { name: 'Enable', exact: true }).click()
   await dialog.getByRole('button', { name: 'Enable', exact: true }).click()
-  await dialog.getByText('Authentication is enabled.').waitFor()
-  await dialog.getByRole('button', { name: 'Close', exact: true }).last().click()
 
   // Every user must now sign in, including the user who enabled authentication.
   /** @param {string} user @param {string} password */
@@ -356,7 +354,7 @@ test('authentication can be enabled, and a user with limited permissions sees on
     await page.getByRole('button', { name: 'Sign in' }).click()
   }
   await signIn('eve', 'wrong')
-  await page.getByRole('alert').waitFor()
+  await page.getByRole('alert').getByText('invalid user ID or password').waitFor()
   await signIn('eve', 'few')
   await page.getByText('You are eve').waitFor()
   await page.getByText('keys that begin with hostile/').waitFor()

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
+import { turn } from './actions.ts'
 import { home, open, picture } from './harness.mjs'
 
 /**
@@ -25,14 +26,6 @@ async function create(name, settings) {
   const { ok, told } = await post(home, 'tenantadmin/create', { name, settings })
   assert.ok(ok, told.message)
   return told.tenant.client_urls[0]
-}
-
-/**
- * @param {import('playwright-core').Page} page
- * @param {string} name
- */
-function turn(page, name) {
-  return page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name, exact: true }).click()
 }
 
 test('the Tenants page appears before the first tenant exists, and lists unhealthy tenants first', async () => {
@@ -117,7 +110,7 @@ test('a tenant is created', async () => {
   const page = await open('#/tenants')
   await page.getByRole('button', { name: 'Create a tenant' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByRole('textbox').fill('team-c')
+  await dialog.getByLabel('Name').fill('team-c')
   await dialog.getByRole('checkbox').check()
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
   await dialog.getByText('team-c was created.').waitFor()

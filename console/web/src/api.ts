@@ -15,9 +15,14 @@ export class ApiError extends Error {
 
 const silence = 'The member that serves this page is not responding.'
 
-/** answered reports whether the error came from a member's response, as opposed to a network failure. */
-export function answered(error: unknown): boolean {
-  return error instanceof ApiError && error.message !== silence
+/** unanswered reports whether a request failed without a response from a member. */
+export function unanswered(error: unknown): boolean {
+  return error instanceof ApiError && error.message === silence
+}
+
+/** uncertain reports whether a failed request may still have taken effect. */
+export function uncertain(error: unknown): boolean {
+  return error instanceof ApiError && (error.code === codes.unavailable || error.code === codes.deadlineExceeded || error.code === codes.canceled)
 }
 
 /** alone reports whether a request was rejected because quorum is lost. */
@@ -27,7 +32,7 @@ export function alone(error: unknown): boolean {
 
 export const codes = {
   canceled: 1, invalidArgument: 3, deadlineExceeded: 4, notFound: 5, permissionDenied: 7,
-  failedPrecondition: 9, unimplemented: 12, unavailable: 14, unauthenticated: 16,
+  failedPrecondition: 9, unavailable: 14, unauthenticated: 16,
 } as const
 
 const base = new URL('../', document.baseURI)
@@ -38,6 +43,19 @@ let user = ''
 // The access code printed by `kvctl console`, which serves the console on the user's own machine.
 let code = ''
 let stopped: (wants: 'code' | 'name') => void = () => {}
+let pending = new AbortController()
+let responded = new Date()
+
+/** lastResponse returns the time of the member's last response. */
+export function lastResponse(): Date {
+  return responded
+}
+
+/** abandonRequests makes all pending requests fail as unanswered. */
+export function abandonRequests(): void {
+  pending.abort(new DOMException(silence, 'TimeoutError'))
+  pending = new AbortController()
+}
 
 export function setCode(to: string): void {
   code = to
@@ -69,9 +87,14 @@ export function wantsCode(error: unknown): boolean {
 }
 
 /** wantsName reports whether a request was rejected because it had no valid token. */
-export function wantsName(error: unknown): boolean {
+function wantsName(error: unknown): boolean {
   return error instanceof ApiError && !wantsCode(error) &&
     (error.code === codes.unauthenticated || (error.code === codes.invalidArgument && error.message.includes('user name is empty')))
+}
+
+/** needsCredentials reports whether the user must sign in before a request can succeed. */
+export function needsCredentials(error: unknown): boolean {
+  return wantsCode(error) || wantsName(error)
 }
 
 /** rejectsCertificate reports whether the JSON gateway rejected the browser's client certificate because it names a user. */
@@ -84,23 +107,23 @@ export function forbidden(error: unknown): boolean {
   return error instanceof ApiError && error.code === codes.permissionDenied
 }
 
-/** missing reports whether the server runs an older release that does not implement the method. */
-export function missing(error: unknown): boolean {
-  return error instanceof ApiError && (error.code === codes.unimplemented || error.message === 'Not Found')
+/** lost converts a network failure or a timeout to an ApiError. It passes on the caller's own cancellation. */
+function lost(error: unknown): never {
+  if (error instanceof DOMException && error.name === 'AbortError') throw error
+  throw new ApiError(codes.unavailable, silence)
 }
 
 async function post(method: string, request: object, signal?: AbortSignal): Promise<Response> {
   const headers: Record<string, string> = { 'Content-Type': 'application/json', 'Kvd-Console': 'page' }
   if (token !== '') headers['Authorization'] = token
   if (code !== '') headers['Kvd-Console-Code'] = code
-  try {
-    return await fetch(new URL('v3/' + method, base), {
-      method: 'POST', headers, body: JSON.stringify(request), signal: signal ?? null, cache: 'no-store', credentials: 'same-origin',
-    })
-  } catch (error) {
-    if (error instanceof DOMException && error.name === 'AbortError') throw error
-    throw new ApiError(codes.unavailable, silence)
-  }
+  const response = await fetch(new URL('v3/' + method, base), {
+    method: 'POST', headers, body: JSON.stringify(request), cache: 'no-store', credentials: 'same-origin',
+    signal: AbortSignal.any(signal ? [signal, pending.signal] : [pending.signal]),
+  }).catch(lost)
+  if (response.ok) return response
+  // A late rejection of earlier credentials must not sign the user out again.
+  throw refusal(await response.text().catch(lost), response.status, (headers['Authorization'] ?? '') === token && (headers['Kvd-Console-Code'] ?? '') === code)
 }
 
 function parsed(text: string): unknown {
@@ -111,15 +134,21 @@ function parsed(text: string): unknown {
   }
 }
 
+/** transportFailure matches the errors of a gRPC client that has no connection. */
+const transportFailure = /^(connection error|last connection error|error reading from server|keepalive ping failed)/
+
 interface Told { code?: number, message?: string, error?: Told }
 
 /** refusal converts an error response to an ApiError. If credentials are required, it calls the onStopped callback. */
-function refusal(text: string, status: number): ApiError {
+function refusal(text: string, status: number, currentCredentials = true): ApiError {
   const whole = (parsed(text) ?? {}) as Told
   const told = whole.message === undefined ? whole.error ?? whole : whole
+  // A reverse proxy or kvctl may respond in place of a member that it cannot reach.
+  const byProxy = told.code === undefined ? status >= 502 && status <= 504 : told.code === codes.unavailable && transportFailure.test(told.message ?? '')
+  if (byProxy) return new ApiError(codes.unavailable, silence)
+  responded = new Date()
   const error = new ApiError(told.code ?? 2, (told.message ?? text.trim()) || `The server responded with status ${status}.`)
-  if (wantsCode(error)) stopped('code')
-  else if (wantsName(error)) stopped('name')
+  if (currentCredentials && needsCredentials(error)) stopped(wantsCode(error) ? 'code' : 'name')
   return error
 }
 
@@ -133,38 +162,47 @@ function identify(headers: Headers, list: { header?: Header }): void {
 /** call sends one request, such as call('kv/range', {…}). */
 export async function call<T>(method: string, request: object = {}, signal?: AbortSignal): Promise<T> {
   const response = await post(method, request, signal)
-  const text = await response.text()
+  const text = await response.text().catch(lost)
   const answer = parsed(text)
-  if (response.ok && method === 'cluster/member/list') identify(response.headers, answer ?? {})
-  if (response.ok && answer !== undefined) return answer as T
-  throw refusal(text, response.status)
+  if (answer === undefined) throw refusal(text, response.status)
+  responded = new Date()
+  if (method === 'cluster/member/list') identify(response.headers, answer ?? {})
+  return answer as T
 }
 
 /** stream calls a server-streaming method and passes each response to `each` as it arrives. */
 export async function stream<T>(method: string, request: object, each: (answer: T) => void): Promise<void> {
   const response = await post(method, request)
-  if (!response.ok || !response.body) throw refusal(await response.text(), response.status)
+  if (!response.body) throw refusal('', response.status)
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()
   for (let rest = ''; ;) {
-    const { value, done } = await reader.read().catch(() => { throw new ApiError(codes.unavailable, silence) })
+    const { value, done } = await reader.read().catch(lost)
     const lines = (rest + (value ?? '\n')).split('\n')
     rest = lines.pop() ?? ''
     for (const line of lines.filter(one => one !== '')) {
       const { result } = (parsed(line) ?? {}) as { result?: T }
       if (result === undefined) throw refusal(line, response.status)
+      responded = new Date()
       each(result)
     }
     if (done) return
   }
 }
 
+/** rewordings replace those of etcd's errors that do not say what to do. */
+const rewordings: Record<string, string> = {
+  'required revision has been compacted': 'This revision has been compacted. Choose a later one.',
+  'required revision is a future revision': 'This revision does not exist yet. Choose an earlier one.',
+  'database space exceeded': 'Writes are rejected, because the quota or the disk space is used up. The overview shows what to do.',
+}
+
 /** explain returns a user-facing message for an error. */
 export function explain(error: unknown): string {
-  if (missing(error)) return 'This member runs an older version that does not support this feature.'
   if (rejectsCertificate(error)) return 'A browser cannot sign in with a client certificate.'
+  if (needsCredentials(error)) return 'Your session had ended. Try again.'
   if (forbidden(error)) return 'Permission denied: your user is not allowed to do this.'
   if (alone(error)) return 'Quorum is lost: this member cannot reach a majority of the cluster.'
   const text = error instanceof Error ? error.message : String(error)
-  const plain = text.replace(/^(kvd|etcdserver): /, '')
-  return plain.charAt(0).toUpperCase() + plain.slice(1)
+  const plain = text.replace(/(?<=^|: )(rpc error: code = \w+ desc = )?((kvd|etcdserver|mvcc): )*/g, '')
+  return Object.entries(rewordings).find(([raw]) => plain.endsWith(raw))?.[1] ?? plain.charAt(0).toUpperCase() + plain.slice(1)
 }

@@ -1,10 +1,12 @@
 // The application shell: sign-in and navigation.
 import type { ComponentType } from 'preact'
-import { useEffect, useState } from 'preact/hooks'
-import { answered, call, explain, onStopped, rejectsCertificate, setCode, setToken, wantsCode, wantsName, whoami } from './api.ts'
-import { usePlace } from './hooks.ts'
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { byKvctl, call, explain, forbidden, needsCredentials, onStopped, rejectsCertificate, setToken, unanswered, whoami } from './api.ts'
+import { go, href, usePlace } from './hooks.ts'
 import { clusterNames } from './identity.ts'
-import { Badge, Field, Notice } from './parts.tsx'
+import { resume, useSilence, watchMember } from './liveness.ts'
+import { Badge, Notice, Silence } from './parts.tsx'
+import { SignIn, SignInAgain, signInTimeoutMillis } from './signin.tsx'
 import { inTenant, recognise } from './tenancy.ts'
 import { Theme } from './theme.tsx'
 import { Backups } from './pages/backup.tsx'
@@ -40,16 +42,30 @@ const allPages: Page[] = [
 
 /** useTenants reports whether the user can list tenants. After an error, it checks again on every page change. */
 function useTenants(open: boolean, page: string): boolean {
-  const [available, setAvailable] = useState(false)
+  const [permitted, setPermitted] = useState<string>()
+  const user = whoami()
   useEffect(() => {
-    if (!open) setAvailable(false)
-    if (!open || available || inTenant()) return
+    if (!open || permitted === user || inTenant()) return
     const asking = new AbortController()
     // The call fails if the user is not root.
-    listTenants(asking.signal).then(() => setAvailable(true), () => {})
+    listTenants(asking.signal).then(() => setPermitted(user), () => {})
     return () => asking.abort()
-  }, [open, page])
-  return available
+  }, [open, user, page])
+  return permitted === user
+}
+
+/** withoutRoot lists the pages that do not require the root role. */
+const withoutRoot = ['keys', 'space', 'users']
+
+/** useLanding takes a user without the root role to the Keys page, if the console opens on a page that requires the role. */
+function useLanding(open: boolean, page: string): void {
+  useEffect(() => {
+    if (!open || withoutRoot.includes(page) || !(whoami() || byKvctl())) return
+    const asking = new AbortController()
+    addEventListener('hashchange', () => asking.abort(), { signal: asking.signal })
+    call('shardadmin/status', {}, asking.signal).catch((error: unknown) => { if (forbidden(error)) go(href('keys'), true) })
+    return () => asking.abort()
+  }, [open, whoami()])
 }
 
 /** Stage is the sign-in state: checking access, prompting for kvctl's code, prompting for a user, or open. */
@@ -59,28 +75,41 @@ export function App() {
   const place = usePlace()
   const [stage, setStage] = useState<Stage>('asking')
   const [error, setError] = useState<unknown>()
-  const [again, setAgain] = useState(false)
+  // Once the console has been open, its page stays mounted until the user signs out or another user signs in.
+  const [opened, setOpened] = useState(false)
+  const [visit, setVisit] = useState(0)
+  const user = useRef('')
+  const silent = useSilence() !== undefined
 
   /** enter tries to open the console with the current credentials, without prompting the user. */
   const enter = async () => {
     setStage('asking')
     setError(undefined)
+    if (user.current && user.current !== whoami()) setOpened(false)
+    user.current = whoami()
     try {
       // Any user may list members, and the call does not need quorum. kvctl may supply a user's credentials.
-      recognise((await call<{ members?: Member[] }>('cluster/member/list', { linearizable: false })).members)
-      setStage('open')
+      recognise((await call<{ members?: Member[] }>('cluster/member/list', { linearizable: false }, AbortSignal.timeout(signInTimeoutMillis))).members)
     } catch (failure) {
       // The onStopped callback has already switched to the sign-in form.
-      if (wantsName(failure) || wantsCode(failure)) return
+      if (needsCredentials(failure)) return
       // A member that rejects this call may still be able to report the cluster status.
-      if (answered(failure) && !rejectsCertificate(failure)) setStage('open')
-      else setError(failure)
+      if (!opened && (unanswered(failure) || rejectsCertificate(failure))) return setError(failure)
     }
+    setStage('open')
+    setOpened(true)
+    resume()
   }
   useEffect(() => {
+    if (stage !== 'open') return
+    const watching = new AbortController()
+    void watchMember(watching.signal)
+    return () => watching.abort()
+  }, [stage])
+  useEffect(() => {
     onStopped(wants => {
-      setToken('')
-      setStage(old => { setAgain(old === 'open'); return wants })
+      setToken('', whoami())
+      setStage(wants)
     })
     void enter()
     // Pressing "/" focuses the search field.
@@ -94,7 +123,8 @@ export function App() {
     return () => removeEventListener('keydown', slash)
   }, [])
 
-  const tenants = useTenants(stage === 'open', place.page)
+  useLanding(opened, place.page)
+  const tenants = useTenants(opened, place.page)
   const pages = allPages.filter(one => tenants || one.show !== Tenants)
   const current = pages.find(one => one.path === place.page) ?? pages[0] as Page
   useEffect(() => {
@@ -113,15 +143,19 @@ export function App() {
       </main>
     )
   }
-  if (stage === 'asking') return <main class="door"><div class="waiting" role="status">Loading…</div></main>
-  if (stage !== 'open') return <SignIn key={stage} wants={stage} again={again} done={enter} />
+  const wants = stage === 'code' || stage === 'name' ? stage : undefined
+  if (!opened) return wants ? <SignIn key={wants} wants={wants} done={enter} /> : <main class="door"><div class="waiting" role="status">Loading…</div></main>
   const leave = () => {
     setToken('')
-    setAgain(false)
+    setOpened(false)
     setStage('name')
   }
+  /** A link to the current address causes no navigation, so revisit loads the page again. */
+  const revisit = (event: Event) => {
+    if (event.target instanceof Element && event.target.closest<HTMLAnchorElement>('nav a')?.href === location.href) setVisit(visit + 1)
+  }
   return (
-    <div class="frame">
+    <div class="frame" onClick={revisit}>
       <a class="skip" href="#content" onClick={event => { event.preventDefault(); document.getElementById('content')?.focus() }}>Skip to content</a>
       <nav aria-label="Pages">
         <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />kvd{inTenant() && <Badge>tenant</Badge>}</a>
@@ -136,56 +170,11 @@ export function App() {
           {whoami() && <button type="button" class="quiet" onClick={leave} title={'Signed in as ' + whoami()}>Sign out</button>}
         </div>
       </nav>
-      <main id="content" tabIndex={-1}><current.show key={current.path} query={place.query} /></main>
+      <main id="content" tabIndex={-1} class={silent ? 'stale' : ''}>
+        <Silence />
+        <current.show key={`${current.path} ${visit}`} query={place.query} />
+      </main>
+      {wants && <SignInAgain key={wants} wants={wants} done={enter} />}
     </div>
-  )
-}
-
-function SignIn({ wants, again, done }: { wants: 'code' | 'name', again: boolean, done: () => void }) {
-  const [name, setName] = useState('')
-  const [secret, setSecret] = useState('')
-  const [busy, setBusy] = useState(false)
-  const [error, setError] = useState<unknown>()
-  const byCode = wants === 'code'
-  const enter = async (event: Event) => {
-    event.preventDefault()
-    setBusy(true)
-    setError(undefined)
-    try {
-      if (byCode) {
-        setCode(secret.trim())
-        await call('cluster/member/list', { linearizable: false })
-      } else {
-        const { token } = await call<{ token: string }>('auth/authenticate', { name, password: secret })
-        setToken(token, name)
-      }
-      done()
-    } catch (failure) {
-      setSecret('')
-      setError(wantsCode(failure) ? new Error('Incorrect code.') : failure)
-      setBusy(false)
-    }
-  }
-  return (
-    <main class="door">
-      <form class="card" onSubmit={enter}>
-        <h1><img src="icon.svg" alt="" width="28" height="28" />kvd</h1>
-        {again && error === undefined && <Notice tone="plain" title={byCode ? 'kvctl console was restarted.' : 'Please sign in again.'} />}
-        {byCode
-          ? <p>Enter the code that <code>kvctl console</code> printed.</p>
-          : (
-            <Field label="User">
-              <input name="user" value={name} onInput={event => setName(event.currentTarget.value)} autocomplete="username" autocapitalize="none" spellcheck={false} required autofocus />
-            </Field>
-            )}
-        <Field label={byCode ? 'Code' : 'Password'}>
-          <input name="secret" type="password" value={secret} onInput={event => setSecret(event.currentTarget.value)}
-            autocomplete={byCode ? 'off' : 'current-password'} spellcheck={false} required autofocus={byCode} />
-        </Field>
-        {error !== undefined && <Notice tone="bad" title={explain(error)} />}
-        <button type="submit" class="primary" disabled={busy}>{busy ? 'Signing in…' : 'Sign in'}</button>
-        {!byCode && <p class="faint">To use a client certificate instead, pass it to <code>kvctl console</code>.</p>}
-      </form>
-    </main>
   )
 }

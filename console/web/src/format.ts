@@ -4,7 +4,7 @@ const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const small = new Intl.NumberFormat('en', { maximumFractionDigits: 1 })
 
 export function count(n: number | string | undefined): string {
-  return whole.format(Number(n ?? 0))
+  return whole.format(typeof n === 'string' && /^\d+$/.test(n) ? BigInt(n) : Number(n ?? 0))
 }
 
 /** many formats a count with the singular or plural noun. */

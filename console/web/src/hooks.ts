@@ -1,4 +1,6 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
+import { needsCredentials, uncertain } from './api.ts'
+import { onResume } from './liveness.ts'
 
 export interface Polled<T> {
   /** data is the latest successful response. */
@@ -24,10 +26,13 @@ const soonMillis = 1000
 const patience = 25
 const longestMillis = 10_000
 
+/** pollTimeoutMillis limits each request of a periodic poll, so that old data never passes for current. */
+const pollTimeoutMillis = 15_000
+
 /**
  * usePoll calls `ask` immediately, and again some time after each response while the page is visible. If
- * everyMillis is 0, it sets no timer. When deps change, it restarts and discards responses to earlier
- * requests.
+ * everyMillis is 0, the data changes only on refresh, so a dialog can act on what it shows. When deps change,
+ * it restarts and discards responses to earlier requests.
  */
 export function usePoll<T>(ask: (signal: AbortSignal) => Promise<T>, everyMillis: number, deps: readonly unknown[] = []): Polled<T> {
   const [state, setState] = useState<Omit<Polled<T>, 'refresh'>>(nothing)
@@ -35,12 +40,13 @@ export function usePoll<T>(ask: (signal: AbortSignal) => Promise<T>, everyMillis
   useEffect(() => {
     let timer: number | undefined
     let asking: AbortController | undefined
-    let ended = false
+    const ended = new AbortController()
+    let failed = false
     let wait = everyMillis
     let first = true
     const later = () => {
       window.clearTimeout(timer)
-      if (!ended && everyMillis > 0 && !document.hidden) timer = window.setTimeout(look, wait)
+      if (!ended.signal.aborted && everyMillis > 0 && !document.hidden) timer = window.setTimeout(look, wait)
     }
     const look = () => {
       const began = performance.now()
@@ -53,25 +59,68 @@ export function usePoll<T>(ask: (signal: AbortSignal) => Promise<T>, everyMillis
         first = false
         later()
       }
-      ask(mine.signal).then(
-        data => { if (!mine.signal.aborted) { setState(old => ({ data, before: old.data, error: undefined, at: new Date() })); answered() } },
-        (error: unknown) => { if (!mine.signal.aborted) { setState(old => ({ ...old, error })); answered() } },
-      )
+      ask(everyMillis > 0 ? AbortSignal.any([mine.signal, AbortSignal.timeout(pollTimeoutMillis)]) : mine.signal).then(data => {
+        if (mine.signal.aborted) return
+        failed = false
+        setState(old => ({ data, before: old.data, error: undefined, at: new Date() }))
+        answered()
+      }, (error: unknown) => {
+        if (mine.signal.aborted) return
+        failed = true
+        setState(old => ({ ...old, error }))
+        if (!needsCredentials(error)) answered()
+      })
     }
-    const seen = () => { if (!document.hidden) look() }
+    const catchUp = () => { if (!document.hidden && (everyMillis > 0 || failed)) look() }
     setState(old => old.data === undefined && old.error === undefined ? old : nothing)
     now.current = look
     look()
-    document.addEventListener('visibilitychange', seen)
+    document.addEventListener('visibilitychange', catchUp, { signal: ended.signal })
+    onResume(catchUp, ended.signal)
     return () => {
-      ended = true
+      ended.abort()
       window.clearTimeout(timer)
       asking?.abort()
-      document.removeEventListener('visibilitychange', seen)
     }
   }, deps)
   const refresh = useCallback(() => now.current(), [])
   return { ...state, refresh }
+}
+
+export interface Attempt {
+  busy: boolean
+  /** error is the error of the last attempt. unsure is set once any attempt has ended without a known outcome. */
+  error: unknown
+  unsure: boolean
+  /** run starts an attempt. A step that only reads sets `changes` to false. */
+  run: (step: () => Promise<void>, changes?: boolean) => void
+  clear: () => void
+}
+
+/** useAttempt tracks the user's attempts to make a change. */
+export function useAttempt(): Attempt {
+  const [state, setState] = useState({ busy: false, error: undefined as unknown, unsure: false })
+  const run = (step: () => Promise<void>, changes = true) => {
+    setState(old => ({ ...old, busy: true, error: undefined }))
+    step().then(
+      () => setState(old => ({ busy: false, error: undefined, unsure: old.unsure && !changes })),
+      (error: unknown) => setState(old => ({ busy: false, error, unsure: old.unsure || (changes && uncertain(error)) })),
+    )
+  }
+  return { ...state, run, clear: () => setState(old => ({ ...old, error: undefined })) }
+}
+
+/** useModal returns the attributes of a modal dialog that stays open for as long as it is rendered. Esc calls `dismiss`. */
+export function useModal(dismiss: () => void) {
+  const ref = useRef<HTMLDialogElement>(null)
+  const show = () => { if (ref.current?.isConnected && !ref.current.open) ref.current.showModal() }
+  useEffect(() => {
+    const element = ref.current
+    show()
+    return () => element?.close()
+  }, [])
+  // Browsers close a dialog on a second Esc, even if the event is canceled.
+  return { ref, onClose: show, onCancel: (event: Event) => { event.preventDefault(); dismiss() } }
 }
 
 const phone = matchMedia('(max-width: 760px)')

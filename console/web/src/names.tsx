@@ -1,5 +1,5 @@
 // Formats keys, shard boundaries and members for display.
-import { fromBase64, printable, show } from './bytes.ts'
+import { decode, encode, fromBase64, printable, show, type Bytes } from './bytes.ts'
 import { id } from './format.ts'
 import type { MemberStatus, Replica, Status, Traffic } from './types.ts'
 
@@ -40,9 +40,25 @@ export function condition(replica: Replica): string {
   return words.join(', ')
 }
 
-/** word quotes a command argument for the shell, if necessary. */
-export function word(text: string): string {
-  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
+/** word quotes a command argument for the shell, if necessary. Unprintable bytes get the $'…' form of bash and zsh. */
+export function word(argument: string | Bytes): string {
+  const bytes = typeof argument === 'string' ? encode(argument) : argument
+  const text = decode(bytes)
+  if (text === undefined || printable(text) !== text) {
+    return `$'${Array.from(bytes, byte => /[\w ./:-]/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : '\\x' + byte.toString(16).padStart(2, '0')).join('')}'`
+  }
+  return /^[\w@%+:,./-][\w@%+=:,./-]*$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
+}
+
+/**
+ * commandWith appends keys or names to a command, which takes them literally. It returns no command if one has a zero
+ * byte, which no shell can pass.
+ */
+export function commandWith(command: string, ...operands: (string | Bytes)[]): string {
+  const all = operands.map(one => typeof one === 'string' ? encode(one) : one)
+  if (all.some(one => one.includes(0))) return ''
+  const likeFlag = all.some(one => /^[\p{Pd}−]/u.test(new TextDecoder().decode(one)))
+  return [command, ...likeFlag ? ['--'] : [], ...all.map(word)].join(' ')
 }
 
 export function byName(a: MemberStatus, b: MemberStatus): number {
@@ -51,7 +67,13 @@ export function byName(a: MemberStatus, b: MemberStatus): number {
 
 /** allMembers returns the members of a status by name, including those that are being removed. */
 export function allMembers(status: Status | undefined): MemberStatus[] {
-  return [...status?.members ?? [], ...(status?.removals ?? []).flatMap(one => one.status ?? [])].sort(byName)
+  return [...status?.members ?? [], ...(status?.removals ?? []).map(one => one.status)].sort(byName)
+}
+
+/** mayStop reports whether a member is safe to stop. */
+export function mayStop(member: MemberStatus): string {
+  if (!member.up) return 'already down'
+  return member.stop_costs ? 'no: writes would block' : 'yes'
 }
 
 export function beingRemoved(status: Status, member: MemberStatus): boolean {

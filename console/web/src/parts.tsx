@@ -1,11 +1,12 @@
 // UI components that the pages share.
 import { cloneElement, type ComponentChildren, type VNode } from 'preact'
 import { useEffect, useId, useRef, useState } from 'preact/hooks'
-import { alone, codes, ApiError, explain, forbidden } from './api.ts'
+import { alone, explain, forbidden, unanswered, uncertain } from './api.ts'
 import { clock, limitSize, percent, rate, size } from './format.ts'
 import { printable } from './bytes.ts'
-import { type Polled } from './hooks.ts'
+import { useAttempt, useModal, type Attempt, type Polled } from './hooks.ts'
 import { clusterNames, contextName } from './identity.ts'
+import { useSilence } from './liveness.ts'
 import { Key, memberName, sum, word } from './names.tsx'
 import { forTenant, inTenant, tenantName } from './tenancy.ts'
 import type { Silent, Traffic } from './types.ts'
@@ -22,6 +23,29 @@ export function Notice({ tone, title, children }: { tone: Tone, title: Component
       <strong>{title}</strong>
       {children && <div class="more">{children}</div>}
     </div>
+  )
+}
+
+/** Silence warns that the member has stopped responding. */
+export function Silence() {
+  const since = useSilence()
+  if (!since) return null
+  return (
+    <div class="silence">
+      <Notice tone="bad" title={`The member that serves this page has not responded since ${clock(since)}.`}>
+        What you see may be out of date. The page retries automatically. You can also open the console on another member.
+      </Notice>
+    </div>
+  )
+}
+
+/** Failure shows why an attempt failed, and whether the change may have been made nevertheless. */
+export function Failure({ attempt: { error, unsure }, title = explain(error), children }: { attempt: Attempt, title?: string, children?: ComponentChildren }) {
+  if (error === undefined) return null
+  return (
+    <Notice tone="bad" title={title}>
+      {(unsure || children) && <>{unsure && <p>{uncertain(error) ? 'The change' : 'An earlier attempt'} may have taken effect.</p>}{children}</>}
+    </Notice>
   )
 }
 
@@ -76,10 +100,11 @@ export function Heading({ title, polled, children }: { title: ComponentChildren,
 
 /**
  * Answered renders its children once the poll has data. Until then, it shows a loading indicator or the
- * error. If a later poll fails, it shows both the error and the stale data.
+ * error. If a later poll fails or the member stops responding, it warns and marks the data as stale.
  */
-export function Answered<T>({ polled, children }: { polled: Polled<T>, children: (data: T) => ComponentChildren }) {
+export function Answered<T>({ polled, children }: { polled: Polled<T>, children: (data: T, stale: boolean) => ComponentChildren }) {
   const { data, error, at, refresh } = polled
+  const silent = useSilence() !== undefined
   if (data === undefined) {
     if (error === undefined) return <div class="waiting" role="status">Loading…</div>
     if (forbidden(error)) {
@@ -94,23 +119,19 @@ export function Answered<T>({ polled, children }: { polled: Polled<T>, children:
   }
   return (
     <>
-      {error !== undefined && (
+      {error !== undefined && !(silent && unanswered(error)) && (
         <Notice tone="warn" title={explain(error)}>
           {alone(error) && <WayOut />}
-          <p>{at && `Showing data from ${clock(at)}. `}{unreachable(error) && 'The page retries automatically. You can also open the console on another member.'}</p>
+          <p>{at && `Showing data from ${clock(at)}. `}{uncertain(error) && 'The page retries automatically. You can also open the console on another member.'}</p>
         </Notice>
       )}
-      {children(data)}
+      {children(data, silent || error !== undefined)}
     </>
   )
 }
 
 function WayOut() {
   return <p>The <a href="#/">overview</a> shows which members are down and what to do.</p>
-}
-
-function unreachable(error: unknown): boolean {
-  return error instanceof ApiError && (error.code === codes.unavailable || error.code === codes.deadlineExceeded)
 }
 
 export function Empty({ children }: { children: ComponentChildren }) {
@@ -147,24 +168,47 @@ export function Field({ label, hint, wrong, children }: { label: string, hint?: 
   )
 }
 
-/** Dialog is a modal dialog. The browser traps the focus inside it. */
-export function Dialog({ title, wide, close, children }: { title: string, wide?: boolean, close: () => void, children: ComponentChildren }) {
-  const dialog = useRef<HTMLDialogElement>(null)
+/**
+ * Dialog is a modal dialog. The browser traps the focus inside it. Once the user has typed text, only an explicit
+ * choice discards it, unless the dialog is disposable, for example because the text has been saved.
+ */
+export function Dialog({ title, wide, disposable, close, children }: { title: string, wide?: boolean, disposable?: boolean, close: () => void, children: ComponentChildren }) {
   const heading = useId()
+  const [typed, setTyped] = useState(false)
+  const [leaving, setLeaving] = useState(false)
+  const unsaved = typed && !disposable
+  const dismiss = () => unsaved ? setLeaving(true) : close()
   useEffect(() => {
-    const element = dialog.current
-    if (element && !element.open) element.showModal()
-    return () => element?.close()
-  }, [])
+    if (!unsaved) return
+    const guarding = new AbortController()
+    addEventListener('beforeunload', event => event.preventDefault(), { signal: guarding.signal })
+    // The browser's Back button would remove the dialog too. Not all browsers have the Navigation API.
+    window.navigation?.addEventListener('navigate', event => {
+      if (event.navigationType !== 'traverse' || !event.cancelable) return
+      event.preventDefault()
+      setLeaving(true)
+    }, { signal: guarding.signal })
+    return () => guarding.abort()
+  }, [unsaved])
+  const edited = ({ target }: Event) => {
+    if (target instanceof Element && target.matches('textarea, input:not([type="checkbox"])')) setTyped(true)
+    setLeaving(false)
+  }
   return (
-    <dialog ref={dialog} class={wide ? 'wide' : ''} aria-labelledby={heading} onCancel={event => { event.preventDefault(); close() }}>
+    <dialog {...useModal(dismiss)} class={wide ? 'wide' : ''} aria-labelledby={heading} onInput={edited}>
       <header>
         <div>
           <h2 id={heading}>{title}</h2>
           <p class="target">{clusterNames().join(' · ')}</p>
         </div>
-        <button type="button" class="quiet" aria-label="Close" onClick={close}>✕</button>
+        <button type="button" class="quiet" aria-label="Close" onClick={dismiss}>✕</button>
       </header>
+      <Silence />
+      {leaving && unsaved && (
+        <Notice tone="warn" title="Discard what you have typed?">
+          <div class="deeds"><button type="button" onClick={() => setLeaving(false)}>Keep editing</button><button type="button" onClick={close}>Discard</button></div>
+        </Notice>
+      )}
       {children}
     </dialog>
   )
@@ -189,28 +233,19 @@ export interface Deed {
 
 /** Doing is a confirmation dialog: it describes an action (a Deed), runs it on submit and shows the result. */
 export function Doing({ deed, children, ready = true, close }: { deed: Deed, children?: ComponentChildren, ready?: boolean, close: () => void }) {
-  const [state, setState] = useState<'asking' | 'busy' | 'done'>('asking')
+  const attempt = useAttempt()
   const [outcome, setOutcome] = useState<ComponentChildren>()
-  const [error, setError] = useState<unknown>()
   const [typed, setTyped] = useState('')
-  const act = async (event: Event) => {
+  const act = (event: Event) => {
     event.preventDefault()
-    setState('busy')
-    setError(undefined)
-    try {
-      setOutcome(await deed.act())
-      setState('done')
-    } catch (failure) {
-      setError(failure)
-      setState('asking')
-    }
+    attempt.run(async () => setOutcome(await deed.act() ?? 'Done.'))
   }
   return (
-    <Dialog title={deed.title} close={close}>
-      {state === 'done'
+    <Dialog title={deed.title} disposable={outcome !== undefined || !children} close={close}>
+      {outcome !== undefined
         ? (
           <>
-            <div class="body"><Notice tone="good" title={outcome ?? 'Done.'} /></div>
+            <div class="body"><Notice tone="good" title={outcome} /></div>
             <footer>
               {deed.undo && <button type="button" class="first" onClick={deed.undo}>Undo…</button>}
               <button type="button" class="primary" autofocus onClick={close}>Close</button>
@@ -228,12 +263,12 @@ export function Doing({ deed, children, ready = true, close }: { deed: Deed, chi
                   <input value={typed} onInput={event => setTyped(event.currentTarget.value)} autocomplete="off" spellcheck={false} />
                 </Field>
               )}
-              {error !== undefined && <Notice tone="bad" title={explain(error)} />}
+              <Failure attempt={attempt} />
             </div>
             <footer>
-              <button type="button" onClick={close}>{state === 'busy' ? 'Close' : 'Cancel'}</button>
-              <button type="submit" class={deed.danger ? 'danger' : 'primary'} disabled={state === 'busy' || !ready || (deed.confirm !== undefined && typed !== deed.confirm)}>
-                {state === 'busy' ? 'Working…' : deed.button}
+              <button type="button" onClick={close}>{attempt.busy ? 'Close' : 'Cancel'}</button>
+              <button type="submit" class={deed.danger ? 'danger' : 'primary'} disabled={attempt.busy || !ready || (deed.confirm !== undefined && typed !== deed.confirm)}>
+                {attempt.busy ? 'Working…' : deed.button}
               </button>
             </footer>
           </form>

@@ -52,7 +52,7 @@ export async function revisionAt(time: Date): Promise<string> {
   return revisions[0] as string
 }
 
-export interface UndoRequest { prefix: string, to: string, until?: string, deleted_only?: boolean, without_lease?: boolean, with_leased?: boolean, namespace?: string, written_by_undo?: boolean }
+export interface UndoRequest { prefix?: string, key?: string, to: string, until?: string, deleted_only?: boolean, without_lease?: boolean, with_leased?: boolean, namespace?: string, written_by_undo?: boolean }
 export interface UndoCount { directory?: string, back?: string, changed?: string, deleted?: string, further?: string }
 export interface UndoNote { text?: string, keys?: string, examples?: string[] }
 export interface UndoDifference {

@@ -1,6 +1,6 @@
 // Reading and changing keys.
-import { ApiError, call, codes } from './api.ts'
-import { after, fromBase64, toBase64, type Bytes } from './bytes.ts'
+import { ApiError, call, uncertain } from './api.ts'
+import { after, equal, fromBase64, toBase64, type Bytes } from './bytes.ts'
 import { prepare } from './kubernetes.ts'
 import type { Header, KeyValue, RangeAnswer, Tree } from './types.ts'
 
@@ -36,35 +36,77 @@ export function compacted(error: unknown): boolean {
   return error instanceof ApiError && error.message.includes('compacted')
 }
 
-/** Changed is thrown when a key has been modified since it was read. */
+/** Changed is thrown when a key has been modified since it was read. `now` is its current state, if it exists. */
 export class Changed extends Error {
-  constructor() {
-    super('Another client has changed the key in the meantime. Nothing was written.')
+  readonly now: Entry | undefined
+  constructor(now: Entry | undefined) {
+    super(`Another client has ${now ? 'changed' : 'deleted'} the key in the meantime. This attempt changed nothing.`)
+    this.now = now
   }
 }
 
-interface TxnAnswer { header?: Header, succeeded?: boolean, responses?: { response_delete_range?: { deleted?: string } }[] }
+interface TxnAnswer { header?: Header, succeeded?: boolean, responses?: { response_range?: RangeAnswer }[] }
 
-/** put writes a value only if the key's mod revision equals `modified`. 0 means that the key must not exist. */
-export async function put(key: Bytes, value: Bytes, modified: string, lease: { keep: true } | { id: string }): Promise<string> {
+/**
+ * ifUnchanged runs an operation only if the key's mod revision equals `modified`, where 0 means that the key does not
+ * exist. It returns the operation's revision, or else the key's current state. That state shows whether an earlier
+ * attempt, whose response was lost, has taken effect.
+ */
+async function ifUnchanged(key: Bytes, modified: string, operation: object): Promise<{ revision?: string, now?: Entry | undefined }> {
   const target = toBase64(key)
-  const request = 'keep' in lease ? { ignore_lease: true } : { lease: lease.id }
   const answer = await call<TxnAnswer>('kv/txn', {
-    compare: [{ key: target, target: 'MOD', result: 'EQUAL', mod_revision: modified }],
-    success: [{ request_put: { key: target, value: toBase64(value), ...request } }],
+    compare: [{ key: target, target: 'MOD', result: 'EQUAL', mod_revision: modified }], success: [operation], failure: [{ request_range: { key: target } }],
   })
-  if (!answer.succeeded) throw new Changed()
-  return answer.header?.revision ?? '0'
+  return answer.succeeded ? { revision: answer.header?.revision ?? '0' } : { now: answer.responses?.[0]?.response_range?.kvs?.map(entry)[0] }
 }
 
-/** remove deletes a key only if its mod revision equals `modified`. */
-export async function remove(key: Bytes, modified: string): Promise<void> {
-  const target = toBase64(key)
-  const answer = await call<TxnAnswer>('kv/txn', {
-    compare: [{ key: target, target: 'MOD', result: 'EQUAL', mod_revision: modified }],
-    success: [{ request_delete_range: { key: target } }],
+/** Written is the revision at which a key got its value. `already` is set if this attempt did not need to write it. */
+export interface Written { revision: string, already: boolean }
+
+type LeaseChoice = { keep: true } | { id: string }
+
+function alreadyWritten(now: Entry | undefined, value: Bytes, lease: LeaseChoice): Written {
+  if (!now || !equal(now.value, value) || ('id' in lease && now.lease !== lease.id)) throw new Changed(now)
+  return { revision: now.modified, already: true }
+}
+
+/** put writes a value only if the key's mod revision equals `modified`. 0 means that the key must not exist. */
+export async function put(key: Bytes, value: Bytes, modified: string, lease: LeaseChoice): Promise<Written> {
+  const request = { key: toBase64(key), value: toBase64(value), ...'keep' in lease ? { ignore_lease: true } : { lease: lease.id } }
+  const { revision, now } = await ifUnchanged(key, modified, { request_put: request })
+  return revision ? { revision, already: false } : alreadyWritten(now, value, lease)
+}
+
+/** newLeaseId returns a random lease ID. */
+export function newLeaseId(): string {
+  return String((crypto.getRandomValues(new BigUint64Array(1))[0] as bigint) >> 1n | 1n)
+}
+
+/**
+ * createLeased creates a key with a lease of its own. All attempts to create the same key must pass the same lease
+ * ID, so that they create at most one lease. An attempt that is rejected leaves no lease behind.
+ */
+export async function createLeased(key: Bytes, value: Bytes, id: string, seconds: string): Promise<Written> {
+  const { entry: now } = await get(key)
+  if (now) return alreadyWritten(now, value, { id })
+  const granted = await call('lease/grant', { ID: id, TTL: seconds }).then(() => true, (error: unknown) => {
+    if (error instanceof ApiError && error.message.includes('lease already exists')) return false
+    throw error
   })
-  if (!answer.succeeded) throw new Changed()
+  try {
+    return await put(key, value, '0', { id })
+  } catch (error) {
+    // If the revocation fails, the lease still expires.
+    if (granted && !uncertain(error)) await call('lease/revoke', { ID: id }).catch(() => {})
+    throw error
+  }
+}
+
+/** remove deletes a key only if its mod revision equals `modified`. It returns false if the key was already deleted. */
+export async function remove(key: Bytes, modified: string): Promise<boolean> {
+  const { revision, now } = await ifUnchanged(key, modified, { request_delete_range: { key: toBase64(key) } })
+  if (now) throw new Changed(now)
+  return revision !== undefined
 }
 
 /** below returns the range of all keys with a prefix. */
@@ -86,13 +128,6 @@ export async function removeBelow(prefix: Bytes): Promise<{ deleted: number, rev
 /** children lists one page of the keys and directories directly under a prefix. */
 export async function children(prefix: Bytes, separator: Bytes, revision: string, from: string, signal?: AbortSignal, limit = 500): Promise<Tree> {
   return call<Tree>('shardadmin/tree', { prefix: toBase64(prefix), separator: toBase64(separator), revision, from, limit }, signal)
-}
-
-/** grant creates a lease with the given TTL and returns its ID. */
-export async function grant(seconds: number): Promise<string> {
-  const { ID, error } = await call<{ ID?: string, error?: string }>('lease/grant', { TTL: String(seconds) })
-  if (!ID) throw new ApiError(codes.invalidArgument, error ?? 'no lease was granted')
-  return ID
 }
 
 export interface Lease { ID?: string, TTL?: string, grantedTTL?: string }

@@ -121,7 +121,7 @@ export interface Status {
   held_back?: string
   members?: MemberStatus[]
   shards?: { total?: number, serving?: number, electing?: number, lost?: number, blocked?: number, under_replicated?: number, changing?: number }
-  removals?: { member_id: string, name?: string, replicas?: number, tenants?: number, status?: MemberStatus }[]
+  removals?: { member_id: string, name?: string, replicas?: number, tenants?: number, status: MemberStatus }[]
   operations?: { shard: string, what?: string }[]
   decisions?: Decision[]
   bottlenecks?: string[]
@@ -133,7 +133,6 @@ export interface Status {
   busiest_clients?: { address?: string, traffic?: Traffic }[]
   standby_for?: string
   standby?: StandbyReport
-  groups?: number
   capacity?: { stored_bytes?: string, free_bytes?: string, add_member?: boolean }
   zones?: { each?: Zone[], advice?: string, command?: string }
   fault_tolerance?: { failures?: number, tenant_failures?: number, etcd_failures?: number, advice?: string, command?: string }
@@ -305,7 +304,7 @@ export interface SeatStatus {
   host: string
   host_name?: string
   state?: 'SEATED' | 'JOINING' | 'LEAVING'
-  report?: { lacks?: string, failure?: string, leader?: string, refused?: string, backup?: BackupReport, admission?: AdmissionCount[] }
+  report?: { lacks?: string, failure?: string, leader?: string, no_space?: boolean, refused?: string, backup?: BackupReport, admission?: AdmissionCount[] }
 }
 
 export interface AdmissionCount {

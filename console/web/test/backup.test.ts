@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { backupsOf, bounds } from '../src/backup.ts'
+import { backupsOf, bounds, newestPoint } from '../src/backup.ts'
 import type { BackupReport } from '../src/types.ts'
 
 function states(...reports: (BackupReport | undefined)[]): string[] {
@@ -19,8 +19,18 @@ test('the member that is least behind decides the state', () => {
   assert.equal(backupsOf('a', [{ name: 'm', reported: false, backup: undefined }])[0]?.state, 'unknown')
 })
 
+test('an error, lost quorum or the host’s error makes a backup fail at once', () => {
+  const good = { writing: true, base_revision: '5', included: true }
+  assert.deepEqual(states({ ...good, error: 'no directory' }), ['failing m0'])
+  for (const circumstances of [{ quorumLost: true }, { hostError: 'no directory' }]) {
+    assert.equal(backupsOf('a', [{ name: 'm', reported: true, backup: good }], circumstances)[0]?.state, 'failing')
+  }
+})
+
 test('both ends of a window can be restored as shown', () => {
   assert.deepEqual(bounds({ from_ms: '1001', to_ms: '5999' }).map(Number), [2000, 5000])
+  assert.equal(newestPoint({ from_ms: '1001', to_ms: '5999' }), '--at 1970-01-01T00:00:05Z')
+  assert.equal(newestPoint({ from_ms: '1001', to_ms: '1999', to_revision: '7' }), '--rev 7')
 })
 
 test('unreadable storage is not reported as empty', () => {

@@ -1,37 +1,33 @@
 import { useState } from 'preact/hooks'
-import { call, missing } from '../api.ts'
-import { type Backup, backupsOf, bounds, contentKnown } from '../backup.ts'
+import { call, explain, unanswered } from '../api.ts'
+import { type Backup, backupsOf, bounds, contentKnown, newestPoint } from '../backup.ts'
 import { printable } from '../bytes.ts'
 import { count, many, moment, span } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
+import { readBackupTarget } from '../input.ts'
 import { allMembers, memberName, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Doing, Facts, Field, Heading, Notice, Rows, Search, type Tone } from '../parts.tsx'
 import { inTenant, tenantName } from '../tenancy.ts'
-import type { BackupWindow, Status, TenantStatus } from '../types.ts'
+import type { BackupWindow, Status } from '../types.ts'
 import { listTenants } from './tenants.tsx'
 
 const tones: Record<Backup['state'], Tone> = { healthy: 'good', starting: 'plain', failing: 'bad', 'no backup': 'warn', unknown: 'warn' }
 
-async function tenantsOrNone(signal: AbortSignal): Promise<TenantStatus[]> {
-  try {
-    return inTenant() ? [] : await listTenants(signal)
-  } catch (error) {
-    if (missing(error)) return []
-    throw error
-  }
-}
-
 /** listBackups returns this cluster's backups, and then those of its tenants, unhealthy tenants first. */
 async function listBackups(signal: AbortSignal): Promise<Backup[]> {
-  const [status, tenants] = await Promise.all([call<Status>('shardadmin/status', {}, signal), tenantsOrNone(signal)])
+  const status = await call<Status>('shardadmin/status', {}, signal)
+  const quorumLost = status.problems?.some(one => one.kind === 'NO_MAJORITY') ?? false
   const own = backupsOf('', allMembers(status).map(({ name, member_id, report }) => (
     { name: memberName(name, member_id), reported: report !== undefined, backup: report?.archiver }
-  )))
-  return own.concat(tenants.filter(one => (one.tenant.state ?? 'SERVING') === 'SERVING').flatMap(({ tenant, seats = [] }) => (
-    backupsOf(tenant.name, seats.map(({ host_name, host, report }) => (
+  )), { quorumLost })
+  // Listing the tenants needs quorum.
+  const tenants = inTenant() || quorumLost ? [] : await listTenants(signal)
+  return own.concat(tenants.filter(one => (one.tenant.state ?? 'SERVING') === 'SERVING').flatMap(({ tenant, seats = [] }) => {
+    const voters = seats.filter(seat => (seat.state ?? 'SEATED') === 'SEATED')
+    return backupsOf(tenant.name, seats.map(({ host_name, host, report }) => (
       { name: memberName(host_name, host), reported: report !== undefined, backup: report?.backup }
-    )))
-  )))
+    )), { quorumLost: 2 * voters.filter(seat => seat.report).length <= voters.length, hostError: own[0]?.report.error })
+  }))
 }
 
 /** keyOf identifies a backup in the address bar. */
@@ -47,17 +43,22 @@ function title({ tenant, report }: Backup): string {
 export function Backups({ query }: { query: URLSearchParams }) {
   const polled = usePoll(listBackups, 5000)
   const [typed, setTyped] = useState('')
-  const [starting, setStarting] = useState(false)
+  const [deed, setDeed] = useState<'start' | 'stop'>()
+  const close = () => { setDeed(undefined); polled.refresh() }
+  const own = inTenant() ? undefined : polled.data?.[0]
   const find = typed.trim().toLowerCase()
   return (
     <>
       <Heading title="Backup" polled={polled}>
         {(polled.data?.length ?? 0) > 1 && <Search label="Find a cluster by name or state" hint="Name or state" value={typed} change={setTyped} />}
-        {!inTenant() && polled.data?.[0]?.state === 'no backup' && <button type="button" class="primary" onClick={() => setStarting(true)}>Start a backup</button>}
+        {own?.state === 'no backup' && <button type="button" class="primary" onClick={() => setDeed('start')}>Start a backup</button>}
+        {own?.report.target && <button type="button" onClick={() => setDeed('stop')}>Stop the backup…</button>}
       </Heading>
-      {starting && <Start close={() => { setStarting(false); polled.refresh() }} />}
+      {deed === 'start' && <Start close={close} />}
+      {deed === 'stop' && <Stop tenants={polled.data?.some(one => one.report.included) ?? false} close={close} />}
       <Answered polled={polled}>
-        {all => {
+        {(known, stale) => {
+          const all = known.map((one): Backup => stale && one.state !== 'failing' ? { ...one, state: 'unknown' } : one)
           if (all.length === 1 && all[0]) return <section class="panel about"><Details backup={all[0]} /></section>
           const found = all.filter(one => `${title(one)} ${one.state}`.toLowerCase().includes(find))
           const chosen = all.find(one => keyOf(one) === query.get('of'))
@@ -79,8 +80,10 @@ export function Backups({ query }: { query: URLSearchParams }) {
 }
 
 function Start({ close }: { close: () => void }) {
-  const [target, setTarget] = useState('')
-  const [key, setKey] = useState('')
+  const [typed, setTyped] = useState('')
+  const target = readBackupTarget(typed)
+  const [typedKey, setTypedKey] = useState('')
+  const key = typedKey.trim()
   const [tenants, setTenants] = useState(true)
   return (
     <Doing close={close} ready={target !== ''} deed={{
@@ -93,14 +96,40 @@ function Start({ close }: { close: () => void }) {
         return ['The backup is starting.', ...warnings.map(one => `Warning: ${printable(one)}.`)].join(' ')
       },
     }}>
-      <Field label="Target" hint="file:///directory, which must exist on every member, or s3://bucket/prefix.">
-        <input value={target} onInput={event => setTarget(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
+      <Field label="Target" hint="The absolute path of a directory, which must exist on every member, or s3://bucket/prefix.">
+        <input value={typed} onInput={event => setTyped(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
       </Field>
       <Field label="Public key" hint="Optional: an age public key that encrypts the backup. You need its private key to restore.">
-        <input value={key} onInput={event => setKey(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" />
+        <input value={typedKey} onInput={event => setTypedKey(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" />
       </Field>
       <label class="check"><input type="checkbox" checked={tenants} onChange={event => setTenants(event.currentTarget.checked)} /> Include all present and future tenants</label>
     </Doing>
+  )
+}
+
+/** flushTimeoutMillis is how long Stop waits for the last changes to be stored, as in kvctl. */
+const flushTimeoutMillis = 15_000
+
+function Stop({ tenants, close }: { tenants: boolean, close: () => void }) {
+  return (
+    <Doing close={close} deed={{
+      title: 'Stop the continuous backup', button: 'Stop the backup', danger: true, confirm: 'stop', command: 'kvctl backup stop',
+      what: (
+        <ul class="list">
+          <li>The backup stores the cluster’s last changes and then stops. Later changes cannot be restored.</li>
+          <li>Stored files are kept, and can still be restored.</li>
+          {tenants && <li>The included tenants’ backups stop too, and may lack their last 10 seconds. To wait for those changes, use the command.</li>}
+        </ul>
+      ),
+      act: async () => {
+        const stored = await call<{ revision?: string }>('backupadmin/flush', {}, AbortSignal.timeout(flushTimeoutMillis)).then(
+          ({ revision }) => `It has everything up to revision ${count(revision)}.`,
+          (error: unknown) => <Notice tone="warn" title="Its last changes may be missing.">{!unanswered(error) && printable(explain(error))}</Notice>,
+        )
+        await call('shardadmin/changesetting', { name: 'backup-target', reset: true })
+        return <>The backup has stopped. {stored}</>
+      },
+    }} />
   )
 }
 
@@ -133,7 +162,7 @@ function period(window: BackupWindow): string {
 
 function Details({ backup }: { backup: Backup }) {
   const { report, state, tenant, writer } = backup
-  if (state === 'unknown') return <Notice tone="warn" title="No member responds, so the state of the backup is unknown." />
+  if (state === 'unknown') return <Notice tone="warn" title="The state of the backup is unknown, because there is no current report." />
   if (state === 'no backup') {
     return (
       <Notice tone="warn" title="There is no continuous backup.">
@@ -153,11 +182,12 @@ function Details({ backup }: { backup: Backup }) {
   // A tenant's own users do not see the target.
   const restore = newest && target.includes('://') && report.line && [
     `kvctl backup restore ${word(target)} --timeline ${word(printable(report.line))}`,
-    `--at ${bounds(newest)[1].toISOString().replace('.000', '')} -o restored.db${report.keys ? ' --identity KEY_FILE' : ''}`,
+    `${newestPoint(newest)} -o restored.db${report.keys ? ' --identity KEY_FILE' : ''}`,
   ].join(' ')
   return (
     <>
-      {backup.problem ? <Notice tone="bad" title={printable(backup.problem)} /> : <p><Badge tone={tones[state]}>{state}</Badge></p>}
+      <p><Badge tone={tones[state]}>{state}</Badge></p>
+      {backup.problem && <Notice tone="bad" title={printable(backup.problem)} />}
       <Facts facts={[
         ['Restorable', newest
           ? <ul>{report.windows?.map(one => <li key={one.from_revision}>{period(one)}</li>)}</ul>

@@ -4,10 +4,12 @@ import { explain } from '../api.ts'
 import { decode, encode, equal, read, show, type Bytes } from '../bytes.ts'
 import { count } from '../format.ts'
 import { Difference } from '../diff.tsx'
+import { useAttempt } from '../hooks.ts'
+import { readDuration } from '../input.ts'
 import { Key } from '../names.tsx'
-import { Dialog, Field, Notice } from '../parts.tsx'
-import { Changed, get, grant, put, type Entry } from '../store.ts'
-import { fromHex, indent, parse, plain, toHex } from '../values.ts'
+import { Dialog, Failure, Field, Notice } from '../parts.tsx'
+import { Changed, createLeased, newLeaseId, put, type Entry, type Written } from '../store.ts'
+import { fromHex, indent, parse, toHex } from '../values.ts'
 
 /** Form converts a value to the text of a textarea and back without loss. */
 interface Form { name: 'text' | 'hex', write: (value: Bytes) => string, read: (text: string) => Bytes }
@@ -26,13 +28,17 @@ function formOf(value: Bytes): Form {
   }
 }
 
-/**
- * readable formats both values for the diff. If they differ only in formatting, it returns the editor's text
- * instead.
- */
-function readable(from: Bytes, to: Bytes, form: Form): { from: string, to: string } {
-  const laidOut = { from: plain(from), to: plain(to) }
-  return laidOut.from === laidOut.to ? { from: form.write(from), to: form.write(to) } : laidOut
+export function describeWrite({ revision, already }: Written): string {
+  return `${already ? 'Already written' : 'Written'} at revision ${count(revision)}.`
+}
+
+function Done({ title, written, close }: { title: string, written: Written, close: () => void }) {
+  return (
+    <Dialog title={title} close={close}>
+      <div class="body"><Notice tone="good" title={describeWrite(written)} /></div>
+      <footer><button type="button" class="primary" autofocus onClick={close}>Close</button></footer>
+    </Dialog>
+  )
 }
 
 /** Edit is the dialog for editing a value. It shows a diff before it writes. */
@@ -42,9 +48,9 @@ export function Edit({ entry, close }: { entry: Entry, close: () => void }) {
   const form = useMemo(() => formOf(entry.value), [])
   const [text, setText] = useState(() => form.write(entry.value))
   const [looking, setLooking] = useState(false)
-  const [busy, setBusy] = useState(false)
-  const [error, setError] = useState<unknown>()
-  const [done, setDone] = useState('')
+  const attempt = useAttempt()
+  const { busy, error } = attempt
+  const [written, setWritten] = useState<Written>()
   let value: Bytes | undefined, wrong = ''
   try {
     value = form.read(text)
@@ -53,51 +59,27 @@ export function Edit({ entry, close }: { entry: Entry, close: () => void }) {
   }
   const was = useMemo(() => parse(form.write(entry.value)) !== undefined, [])
   const broken = form.name === 'text' && was && parse(text) === undefined
-  const save = async () => {
-    setBusy(true)
-    setError(undefined)
-    try {
-      setDone(`Written at revision ${count(await put(base.key, value as Bytes, base.modified, { keep: true }))}.`)
-    } catch (failure) {
-      setError(failure)
-    }
-    setBusy(false)
-  }
-  const again = async () => {
-    const { entry: newest } = await get(base.key)
-    if (newest) {
-      setBase(newest)
-      setError(undefined)
-    } else {
-      setError(new Error('The key was deleted in the meantime. Your text is still here: copy it if you need it.'))
-    }
-  }
-  if (done) {
-    return (
-      <Dialog title="Edit a value" close={close}>
-        <div class="body"><Notice tone="good" title={done} /></div>
-        <footer><button type="button" class="primary" autofocus onClick={close}>Close</button></footer>
-      </Dialog>
-    )
-  }
+  const save = () => attempt.run(async () => setWritten(await put(base.key, value as Bytes, base.modified, { keep: true })))
+  const newest = error instanceof Changed ? error.now : undefined
+  if (written) return <Done title="Edit a value" written={written} close={close} />
   return (
     <Dialog title="Edit a value" wide close={close}>
-      <form onSubmit={event => { event.preventDefault(); if (looking) void save(); else setLooking(true) }}>
+      <form onSubmit={event => { event.preventDefault(); if (looking) save(); else setLooking(true) }}>
         <div class="body">
           <p><Key text={show(base.key)} /> <span class="faint">as of revision {count(base.modified)}</span></p>
           {looking
-            ? <Difference {...readable(base.value, value as Bytes, form)} />
+            ? <Difference from={base.value} to={value as Bytes} />
             : (
               <Field label={form.name === 'hex' ? 'Value, in hex' : 'Value'} wrong={wrong} hint={broken ? 'The original value was JSON, but this text is not valid JSON.' : undefined}>
                 <textarea rows={18} value={text} onInput={event => setText(event.currentTarget.value)} spellcheck={false} autofocus />
               </Field>
               )}
           {looking && broken && <Notice tone="warn" title="The new value is not valid JSON, unlike the original." />}
-          {error !== undefined && (
-            <Notice tone="bad" title={explain(error)}>
-              {error instanceof Changed && <button type="button" onClick={() => { again().catch(setError) }}>Compare with the new value</button>}
-            </Notice>
-          )}
+          <Failure attempt={attempt}>
+            {newest
+              ? <button type="button" onClick={() => { setBase(newest); attempt.clear() }}>Compare with the new value</button>
+              : error instanceof Changed && 'Your text is still here: go back and copy it if you need it.'}
+          </Failure>
         </div>
         <footer>
           {!looking && form.name === 'text' && parse(text) !== undefined && <button type="button" class="first" onClick={() => setText(indent(text))}>Format JSON</button>}
@@ -116,8 +98,9 @@ export function Create({ prefix, close }: { prefix: Bytes, close: (made?: Bytes)
   const [name, setName] = useState(prefix.length ? show(prefix) : '')
   const [text, setText] = useState('')
   const [seconds, setSeconds] = useState('')
-  const [busy, setBusy] = useState(false)
-  const [error, setError] = useState<unknown>()
+  const attempt = useAttempt()
+  const [written, setWritten] = useState<Written>()
+  const lease = useMemo(newLeaseId, [name, text, seconds])
   let key: Bytes | undefined, wrong = ''
   try {
     key = read(name)
@@ -125,20 +108,17 @@ export function Create({ prefix, close }: { prefix: Bytes, close: (made?: Bytes)
     wrong = explain(failure)
   }
   const limited = seconds.trim() !== ''
-  const spell = Number(seconds)
-  const badTime = limited && (!Number.isInteger(spell) || spell < 1 || spell > 9_000_000_000)
-  const save = async (event: Event) => {
+  const ttl = readDuration(seconds, 's') ?? '0'
+  const badTime = limited && (Number(ttl) < 1 || Number(ttl) > 9_000_000_000)
+  const save = (event: Event) => {
     event.preventDefault()
-    setBusy(true)
-    setError(undefined)
-    try {
-      await put(key as Bytes, encode(text), '0', { id: limited ? await grant(spell) : '0' })
-      close(key)
-    } catch (failure) {
-      setError(failure instanceof Changed ? new Error('This key already exists. Nothing was written.') : failure)
-      setBusy(false)
-    }
+    attempt.run(async () => {
+      const result = await (limited ? createLeased(key as Bytes, encode(text), lease, ttl) : put(key as Bytes, encode(text), '0', { id: '0' }))
+      if (result.already) setWritten(result)
+      else close(key)
+    })
   }
+  if (written) return <Done title="New key" written={written} close={() => close(key)} />
   return (
     <Dialog title="New key" wide close={() => close()}>
       <form onSubmit={save}>
@@ -147,14 +127,14 @@ export function Create({ prefix, close }: { prefix: Bytes, close: (made?: Bytes)
             <input class="mono" value={name} onInput={event => setName(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
           </Field>
           <Field label="Value"><textarea rows={12} value={text} onInput={event => setText(event.currentTarget.value)} spellcheck={false} /></Field>
-          <Field label="Time to live (TTL)" wrong={badTime ? 'Enter a whole number of seconds.' : undefined} hint="In seconds. The key gets its own lease. Leave empty for a key that never expires.">
-            <input class="short" inputMode="numeric" value={seconds} onInput={event => setSeconds(event.currentTarget.value)} autocomplete="off" />
+          <Field label="Time to live (TTL)" wrong={badTime ? 'Enter a whole number of seconds, or a duration such as 10m.' : undefined} hint="In seconds, or with a unit, as in 1d. The key gets its own lease. Leave empty for a key that never expires.">
+            <input class="short" value={seconds} onInput={event => setSeconds(event.currentTarget.value)} autocomplete="off" />
           </Field>
-          {error !== undefined && <Notice tone="bad" title={explain(error)} />}
+          <Failure attempt={attempt} {...attempt.error instanceof Changed && { title: 'This key already exists. This attempt changed nothing.' }} />
         </div>
         <footer>
           <button type="button" onClick={() => close()}>Cancel</button>
-          <button type="submit" class="primary" disabled={busy || !key?.length || badTime}>{busy ? 'Writing…' : 'Create'}</button>
+          <button type="submit" class="primary" disabled={attempt.busy || !key?.length || badTime}>{attempt.busy ? 'Writing…' : 'Create'}</button>
         </footer>
       </form>
     </Dialog>

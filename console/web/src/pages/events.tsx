@@ -1,5 +1,5 @@
 // The Events page, and the overview's list of recent events.
-import { call, missing } from '../api.ts'
+import { call } from '../api.ts'
 import { printable } from '../bytes.ts'
 import { count, moment } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
@@ -67,7 +67,7 @@ async function recent(signal: AbortSignal): Promise<ClusterEvent[]> {
 
 export function RecentEvents() {
   const polled = usePoll(recent, 5000)
-  if (missing(polled.error) || !polled.data) return null
+  if (!polled.data) return null
   return (
     <section class="panel">
       <h2>Recent events and warnings</h2>

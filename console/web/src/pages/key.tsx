@@ -6,12 +6,12 @@ import { count, id, moment, size, span } from '../format.ts'
 import { usePoll } from '../hooks.ts'
 import { Difference } from '../diff.tsx'
 import { isKubernetes } from '../kubernetes.ts'
-import { Key, word } from '../names.tsx'
+import { commandWith, Key } from '../names.tsx'
 import { Aside, Badge, Doing, Empty, Facts, Notice } from '../parts.tsx'
 import { versions, type Version } from '../past.ts'
-import { compacted, get, leaseLeft, put, remove, type Entry } from '../store.ts'
-import { formatNames, plain, shown, type Format } from '../values.ts'
-import { Edit } from './edit.tsx'
+import { get, leaseLeft, put, remove, type Entry } from '../store.ts'
+import { formatNames, shown, type Format } from '../values.ts'
+import { describeWrite, Edit } from './edit.tsx'
 
 export function About({ name, revision, back, changed }: { name: Bytes, revision: string, back: string, changed: () => void }) {
   const polled = usePoll(signal => get(name, revision, signal), revision === '0' ? 5000 : 0)
@@ -23,7 +23,7 @@ export function About({ name, revision, back, changed }: { name: Bytes, revision
       <Aside title={title} back={back}>
         {polled.error === undefined
           ? <div class="waiting" role="status">Loading…</div>
-          : <Notice tone="bad" title={compacted(polled.error) ? 'This revision has been compacted.' : explain(polled.error)} />}
+          : <Notice tone="bad" title={explain(polled.error)} />}
       </Aside>
     )
   }
@@ -42,12 +42,10 @@ export function About({ name, revision, back, changed }: { name: Bytes, revision
 }
 
 function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old: boolean, changed: () => void }) {
-  const [deed, setDeed] = useState<'edit' | 'delete' | 'restore' | 'undo'>()
-  // Another client may create the key again, which replaces `entry`.
-  const [deleted, setDeleted] = useState<Entry>()
+  // A dialog acts on the version that was shown when it opened. The poll keeps replacing `entry`.
+  const [deed, setDeed] = useState<{ kind: 'edit' | 'delete' | 'restore', entry: Entry }>()
   const [tab, setTab] = useState<'value' | 'history'>('value')
   const close = () => { setDeed(undefined); changed() }
-  const name = show(entry.key)
   return (
     <>
       <Facts facts={[
@@ -63,26 +61,28 @@ function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old
       {tab === 'value' ? <Value value={entry.value} /> : <Past name={entry.key} newest={gone ? '' : entry.modified} changed={changed} />}
       <div class="deeds">
         {old || gone
-          ? <button type="button" onClick={() => setDeed('restore')}>Restore this value</button>
+          ? <button type="button" onClick={() => setDeed({ kind: 'restore', entry })}>Restore this value</button>
           : (
             <>
-              {!isKubernetes(entry.value) && <button type="button" onClick={() => setDeed('edit')}>Edit</button>}
-              <button type="button" onClick={() => setDeed('delete')}>Delete</button>
+              {!isKubernetes(entry.value) && <button type="button" onClick={() => setDeed({ kind: 'edit', entry })}>Edit</button>}
+              <button type="button" onClick={() => setDeed({ kind: 'delete', entry })}>Delete</button>
             </>
             )}
       </div>
-      {deed === 'edit' && <Edit entry={entry} close={close} />}
-      {deed === 'restore' && <Restore entry={entry} close={close} />}
-      {deed === 'undo' && deleted && <Restore entry={deleted} close={close} />}
-      {deed === 'delete' && (
-        <Doing close={close} deed={{
-          title: 'Delete a key', button: 'Delete', danger: true, command: `kvctl del ${word(name)}`,
-          what: <p><b>One key</b> will be deleted: <Key text={name} />. It is not deleted if it has changed since revision {count(entry.modified)}.</p>,
-          act: async () => { await remove(entry.key, entry.modified); setDeleted(entry); return 'The key was deleted.' },
-          undo: () => setDeed('undo'),
-        }} />
-      )}
+      {deed?.kind === 'edit' && <Edit entry={deed.entry} close={close} />}
+      {deed?.kind === 'restore' && <Restore entry={deed.entry} close={close} />}
+      {deed?.kind === 'delete' && <Delete entry={deed.entry} undo={() => setDeed({ ...deed, kind: 'restore' })} close={close} />}
     </>
+  )
+}
+
+function Delete({ entry, undo, close }: { entry: Entry, undo: () => void, close: () => void }) {
+  return (
+    <Doing close={close} deed={{
+      title: 'Delete a key', button: 'Delete', danger: true, command: commandWith('kvctl del', entry.key), undo,
+      what: <p><b>One key</b> will be deleted: <Key text={show(entry.key)} />. It is not deleted if it has changed since revision {count(entry.modified)}.</p>,
+      act: async () => await remove(entry.key, entry.modified) ? 'The key was deleted.' : 'The key was already deleted.',
+    }} />
   )
 }
 
@@ -154,7 +154,7 @@ function Past({ name, newest, changed }: { name: Bytes, newest: string, changed:
               <small class="writer">{[one.at && moment(one.at), one.writer].filter(Boolean).join(' · ')}</small>
               {open === one.modified && (
                 <div class="version">
-                  {before && !before.deleted ? <Difference from={plain(before.value)} to={plain(one.value)} /> : !one.deleted && <Value value={one.value} />}
+                  <VersionView version={one} before={before} />
                   {i > 0 && !one.deleted && <button type="button" onClick={() => setBack(one)}>Restore this value</button>}
                 </div>
               )}
@@ -171,6 +171,23 @@ function Past({ name, newest, changed }: { name: Bytes, newest: string, changed:
   )
 }
 
+/** VersionView shows what a version has changed, or its whole value. */
+function VersionView({ version, before }: { version: Version, before: Version | undefined }) {
+  const [whole, setWhole] = useState(false)
+  if (!before || before.deleted) return version.deleted ? null : <Value value={version.value} />
+  return (
+    <>
+      {!version.deleted && (
+        <div class="formats">
+          <button type="button" class="quiet" aria-pressed={!whole} onClick={() => setWhole(false)}>Changes</button>
+          <button type="button" class="quiet" aria-pressed={whole} onClick={() => setWhole(true)}>Whole value</button>
+        </div>
+      )}
+      {whole ? <Value value={version.value} /> : <Difference from={before.value} to={version.value} />}
+    </>
+  )
+}
+
 /** Restore is the dialog that overwrites a key's current value with an old one. */
 function Restore({ entry, close }: { entry: Entry, close: () => void }) {
   const polled = usePoll(signal => get(entry.key, '0', signal), 0)
@@ -183,11 +200,11 @@ function Restore({ entry, close }: { entry: Entry, close: () => void }) {
         : !polled.data
             ? <p>Loading…</p>
             : current
-              ? <><p>Changes to <Key text={show(entry.key)} />:</p><Difference from={plain(current.value)} to={plain(entry.value)} /></>
+              ? <><p>Changes to <Key text={show(entry.key)} />:</p><Difference from={current.value} to={entry.value} /></>
               : <p><Key text={show(entry.key)} /> no longer exists. It will be created again, without a lease.</p>,
       act: async () => {
-        const revision = await put(entry.key, entry.value, current?.modified ?? '0', current ? { keep: true } : { id: '0' })
-        return `The value was restored at revision ${count(revision)}.`
+        const written = await put(entry.key, entry.value, current?.modified ?? '0', current ? { keep: true } : { id: '0' })
+        return written.already ? describeWrite(written) : `The value was restored at revision ${count(written.revision)}.`
       },
     }} />
   )

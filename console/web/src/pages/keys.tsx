@@ -3,7 +3,8 @@ import { explain } from '../api.ts'
 import { encode, equal, fromBase64, printable, read, show, type Bytes } from '../bytes.ts'
 import { count, many, size } from '../format.ts'
 import { go, href, usePhone } from '../hooks.ts'
-import { Key, word } from '../names.tsx'
+import { readNumber } from '../input.ts'
+import { commandWith, Key } from '../names.tsx'
 import { Doing, Empty, Heading, Notice, Rows } from '../parts.tsx'
 import { searchPageKeys, searchStep, type Searched } from '../search.ts'
 import { children, countBelow, removeBelow } from '../store.ts'
@@ -41,7 +42,8 @@ export function Keys({ query }: { query: URLSearchParams }) {
   const shownPrefix = query.get('in') ?? ''
   const shownKey = query.get('key')
   const separator = by === null ? '/' : by === 'none' ? '' : by
-  const revision = /^\d{1,18}$/.test(at) ? at : '0'
+  const parsed = readNumber(at)
+  const revision = parsed ?? at
   const find = query.get('find') ?? ''
   const place = useMemo<Place>(() => ({ prefix: text(shownPrefix), separator, revision, find }), [shownPrefix, separator, revision, find])
   const key = useMemo(() => shownKey === null ? undefined : text(shownKey), [shownKey])
@@ -62,21 +64,25 @@ export function Keys({ query }: { query: URLSearchParams }) {
         <button type="button" onClick={() => undo()}>Undo…</button>
         <button type="button" class="primary" onClick={() => setDeed('create')}>New key</button>
       </Heading>
-      <Path place={place} remove={() => setDeed('delete')} />
-      <div class={key ? 'split even tall low' : 'tall low'}>
-        <Listing key={`${where(place)} ${round}`} place={place} chosen={key} />
-        {key && <About key={shownKey + revision} name={key} revision={revision} back={where(place)} changed={refresh} />}
-      </div>
+      <Path place={place} refresh={refresh} remove={() => setDeed('delete')} />
+      {parsed === undefined
+        ? <Notice tone="bad" title={`“${printable(at)}” is not a revision.`}>Enter a whole number, or leave the field empty for the latest revision.</Notice>
+        : (
+          <div class={key ? 'split even tall low' : 'tall low'}>
+            <Listing key={`${where(place)} ${round}`} place={place} chosen={key} />
+            {key && <About key={`${shownKey} ${revision}`} name={key} revision={revision} back={where(place)} changed={refresh} />}
+          </div>
+          )}
       {deed === 'create' && <Create prefix={place.prefix} close={made => { setDeed(undefined); if (made) { refresh(); go(where(place, made)) } }} />}
       {deed === 'changes' && <Changes prefix={place.prefix} undo={undo} close={() => setDeed(undefined)} />}
-      {deed === 'undo' && <Undo prefix={place.prefix} revision={revision} only={undoOnly} close={() => { setDeed(undefined); refresh() }} />}
+      {deed === 'undo' && <Undo prefix={place.prefix} chosen={undoOnly ? undefined : key} revision={revision} only={undoOnly} close={() => { setDeed(undefined); refresh() }} />}
       {deed === 'delete' && <RemoveAll prefix={place.prefix} undo={undo} close={() => { setDeed(undefined); refresh() }} />}
     </>
   )
 }
 
 /** Path shows the prefix as an editable field and as breadcrumbs. */
-function Path({ place, remove }: { place: Place, remove: () => void }) {
+function Path({ place, refresh, remove }: { place: Place, refresh: () => void, remove: () => void }) {
   const current = place.prefix.length ? show(place.prefix) : ''
   const [typed, setTyped] = useState(current)
   const [find, setFind] = useState(place.find)
@@ -87,7 +93,9 @@ function Path({ place, remove }: { place: Place, remove: () => void }) {
   const look = (event: Event) => {
     event.preventDefault()
     try {
-      go(where({ ...place, prefix: read(typed), find }))
+      const to = where({ ...place, prefix: read(typed), find })
+      if (to === where(place)) refresh()
+      go(to)
       setWrong('')
     } catch (error) {
       setWrong(explain(error))
@@ -209,7 +217,7 @@ function Gaps({ gaps }: { gaps: NonNullable<Tree['gaps']> }) {
   if (gaps.length === 0) return null
   return (
     <Notice tone="warn" title="Some keys could not be listed.">
-      <ul>{gaps.map((gap, i) => <li key={i}>From {show(fromBase64(gap.start))} to {gap.end ? show(fromBase64(gap.end)) : '(end)'}: {printable(gap.why ?? '')}</li>)}</ul>
+      <ul>{gaps.map((gap, i) => <li key={i}>From {show(fromBase64(gap.start))} to {gap.end ? show(fromBase64(gap.end)) : '(end)'}: {printable(explain(gap.why ?? ''))}</li>)}</ul>
     </Notice>
   )
 }
@@ -251,7 +259,7 @@ function RemoveAll({ prefix, undo, close }: { prefix: Bytes, undo: (revision: st
   return (
     <Doing close={close} ready={number !== undefined && number > 0} deed={{
       title: 'Delete all keys with a prefix', button: number ? `Delete ${many(number, 'key')}` : 'Delete', danger: true, confirm: name,
-      command: `kvctl del --prefix ${word(name)}`,
+      command: commandWith('kvctl del --prefix', prefix),
       what: error !== undefined
         ? <Notice tone="bad" title={explain(error)} />
         : number === undefined
@@ -260,7 +268,7 @@ function RemoveAll({ prefix, undo, close }: { prefix: Bytes, undo: (revision: st
       act: async () => {
         const { deleted, revision } = await removeBelow(prefix)
         setDeletedAt(revision)
-        return `${many(deleted, 'key')} deleted.`
+        return deleted > 0 ? `${many(deleted, 'key')} deleted.` : 'The keys were already deleted.'
       },
       undo: deletedAt ? () => undo(deletedAt) : undefined,
     }} />

@@ -4,12 +4,12 @@ import { printable } from '../bytes.ts'
 import { brief, count, id, limitSize, many, percent, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
-import { allMembers, beingRemoved, memberName, nameIn, word } from '../names.tsx'
+import { allMembers, beingRemoved, mayStop, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Dialog, Doing, Empty, Facts, Field, Heading, Notice } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Certificate, Member, MemberStatus, Status } from '../types.ts'
 import { Copies } from './copies.tsx'
-import { DiskRoom, MemberState, mayStop, tightest, Trouble, version } from './overview.tsx'
+import { DiskRoom, MemberState, tightest, Trouble, version } from './overview.tsx'
 import { Resources } from './resources.tsx'
 import { zoneOf } from './zones.tsx'
 
@@ -140,7 +140,7 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
         ['Version', version(member)],
         ['Zone', zoneOf(status, member)],
         ['Uptime', report && span(report.uptime_seconds)],
-        ['Safe to stop', !inTenant() && member.up && mayStop(status, member)],
+        ['Safe to stop', !inTenant() && member.up && mayStop(member)],
         ['Client URLs', <Urls urls={listed?.clientURLs} />],
         ['Peer URLs', !inTenant() && <Urls urls={listed?.peerURLs} />],
         ['Shards', `owns ${count(member.owned)}, has replicas of ${count(member.replicas)}`],
@@ -245,7 +245,7 @@ function Add({ both, close }: { both: Both, close: () => void }) {
   if (scheme === 'https') lines.push('  --peer-cert-file CERT --peer-key-file KEY --peer-trusted-ca-file CA --peer-client-cert-auth')
   if (clients === 'https') lines.push('  --cert-file CERT --key-file KEY')
   return (
-    <Dialog title="Add a member" wide close={close}>
+    <Dialog title="Add a member" wide disposable close={close}>
       <div class="body">
         <div class="pair">
           <Field label="Name" {...(taken.has(name) && { hint: 'This name is already in use.' })}><input value={name} onInput={event => setName(event.currentTarget.value)} spellcheck={false} autocomplete="off" /></Field>

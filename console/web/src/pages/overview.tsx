@@ -3,7 +3,7 @@ import { fromBase64, printable, show } from '../bytes.ts'
 import { brief, count, limitSize, many, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
-import { allMembers, beingRemoved, bound, memberName, nameIn } from '../names.tsx'
+import { allMembers, beingRemoved, bound, mayStop, memberName, nameIn } from '../names.tsx'
 import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, type Tone } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import { Copies } from './copies.tsx'
@@ -28,12 +28,12 @@ export function Overview() {
   return (
     <>
       <Heading title="Overview" polled={polled} />
-      <Answered polled={polled}>{status => <Condition status={status} work={load(allMembers(polled.before), allMembers(status))} />}</Answered>
+      <Answered polled={polled}>{(status, stale) => <Condition status={status} stale={stale} work={load(allMembers(polled.before), allMembers(status))} />}</Answered>
     </>
   )
 }
 
-function Condition({ status, work }: { status: Status, work: Load | undefined }) {
+function Condition({ status, stale, work }: { status: Status, stale: boolean, work: Load | undefined }) {
   const problems = status.problems ?? []
   const shards = status.shards ?? {}
   const members = allMembers(status)
@@ -43,7 +43,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
   return (
     <>
       {problems.length === 0
-        ? <p class="well"><span class="mark" aria-hidden="true">✓</span>The cluster is healthy.</p>
+        ? stale ? <p><b>The cluster’s current health is unknown.</b></p> : <p class="well"><span class="mark" aria-hidden="true">✓</span>The cluster is healthy.</p>
         : (
           <section class="problems" aria-label="Problems">
             <h2>{problems.length === 1 ? '1 problem' : `${problems.length} problems`}</h2>
@@ -104,13 +104,12 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
   )
 }
 
-function resilience({ voters = 0, voters_up: votersUp = 0, fault_tolerance: tolerance }: Status): string {
+function resilience({ voters = 0, voters_up: votersUp = 0, fault_tolerance: tolerance = {} }: Status): string {
   const tolerate = (failures = 0) => failures ? `can tolerate ${many(failures, 'member failure')}` : 'cannot tolerate a member failure'
   const sentences = []
-  // Older members report no fault tolerance.
-  if (!tolerance || votersUp < voters) sentences.push(`Voting members up: ${votersUp} of ${voters}.`)
-  if (tolerance) sentences.push(`The cluster ${tolerate(tolerance.failures)}.`)
-  if (tolerance?.tenant_failures !== undefined && tolerance.tenant_failures !== (tolerance.failures ?? 0)) sentences.push(`Tenants ${tolerate(tolerance.tenant_failures)}.`)
+  if (votersUp < voters) sentences.push(`Voting members up: ${votersUp} of ${voters}.`)
+  sentences.push(`The cluster ${tolerate(tolerance.failures)}.`)
+  if (tolerance.tenant_failures !== undefined && tolerance.tenant_failures !== (tolerance.failures ?? 0)) sentences.push(`Tenants ${tolerate(tolerance.tenant_failures)}.`)
   return sentences.join(' ')
 }
 
@@ -195,16 +194,9 @@ function Row({ member, status }: { member: MemberStatus, status: Status }) {
       <td class="number">{count(member.owned)}</td>
       <td class="number roomy">{count(member.replicas)}</td>
       <td class="number roomy">{member.report ? size(member.report.store_bytes) : '?'}</td>
-      {!inTenant() && <><td>{disk ? <DiskRoom disk={disk} /> : '?'}</td><td class="roomy">{mayStop(status, member)}</td></>}
+      {!inTenant() && <><td>{disk ? <DiskRoom disk={disk} /> : '?'}</td><td class="roomy">{mayStop(member)}</td></>}
     </tr>
   )
-}
-
-/** mayStop reports whether a member is safe to stop. */
-export function mayStop(status: Status, member: MemberStatus): string {
-  if (!status.groups) return '?' // an older member responded
-  if (!member.up) return 'already down'
-  return member.stop_costs ? 'no: writes would block' : 'yes'
 }
 
 export function version(member: MemberStatus): string {

@@ -2,8 +2,9 @@ import { useState } from 'preact/hooks'
 import { byKvctl, call } from '../api.ts'
 import { printable } from '../bytes.ts'
 import { usePoll } from '../hooks.ts'
-import { word } from '../names.tsx'
-import { Answered, Badge, Doing, Field, Heading } from '../parts.tsx'
+import { readBackupTarget, readDuration, readNumber } from '../input.ts'
+import { commandWith, word } from '../names.tsx'
+import { Answered, Badge, Doing, Field, Heading, Notice } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Setting } from '../types.ts'
 
@@ -53,16 +54,33 @@ export function Settings() {
   )
 }
 
+/** normalize converts typed text to the form that members accept. It passes on invalid text, which they explain. */
+function normalize({ name }: Setting, text: string): string {
+  if (name === 'backup-target') return readBackupTarget(text)
+  const unit = name.endsWith('-seconds') ? 's' : name.endsWith('-days') ? 'd' : undefined
+  return (unit ? readDuration(text, unit) : readNumber(text)) ?? text.trim()
+}
+
+/** replicasWarning mirrors the warning of `kvctl cluster settings set`. */
+function replicasWarning(replicas: number): string | undefined {
+  if (replicas === 1 || replicas === 2) return `With ${replicas === 1 ? '1 replica' : '2 replicas'}, a shard is unavailable while any of its members is down. Use at least 3.`
+  if (replicas === 4 || replicas === 6) return `${replicas} replicas tolerate no more failures than ${replicas - 1}. Use an odd number.`
+  return undefined
+}
+
 function Change({ setting, close }: { setting: Setting, close: () => void }) {
-  const [value, setValue] = useState(setting.value ?? '')
-  const [reset, setReset] = useState(false)
-  const choices = ['on', 'off'].includes(setting.default ?? '') ? ['on', 'off'] : undefined
+  const [text, setText] = useState(isAuto(setting) ? 'auto' : setting.value ?? '')
+  const [toDefault, setToDefault] = useState(false)
+  const value = normalize(setting, text)
+  const reset = toDefault || (value === 'auto' && hasAutoDefault(setting))
+  const choices = ['on', 'off'].includes(setting.default ?? '') ? ['on', 'off', ...hasAutoDefault(setting) ? ['auto'] : []] : undefined
+  const warning = setting.name === 'replicas' && !reset && replicasWarning(Number(value))
   const name = printable(setting.name)
   return (
     <Doing close={close} ready={reset ? setting.set === true : value !== '' && (value !== setting.value || isAuto(setting))} deed={{
-      title: `Change ${name}`, button: reset ? 'Reset to default' : 'Change',
-      command: reset ? `kvctl cluster settings reset ${word(setting.name)}` : `kvctl cluster settings set ${word(setting.name)} ${value ? word(value) : 'VALUE'}`,
-      what: <p>{printable(setting.description ?? '')}</p>,
+      title: `Change ${name}`, button: toDefault ? 'Reset to default' : 'Change',
+      command: reset ? `kvctl cluster settings reset ${word(setting.name)}` : commandWith('kvctl cluster settings set', setting.name, value || 'VALUE'),
+      what: <><p>{printable(setting.description ?? '')}</p>{warning && <Notice tone="warn" title={warning} />}</>,
       act: async () => {
         const { setting: now } = await call<{ setting?: Setting }>('shardadmin/changesetting', reset ? { name: setting.name, reset } : { name: setting.name, value })
         return `${name} is ${now ? shown(now) : ''}.`
@@ -70,10 +88,10 @@ function Change({ setting, close }: { setting: Setting, close: () => void }) {
     }}>
       <Field label="Value">
         {choices
-          ? <select value={value} disabled={reset} onChange={event => setValue(event.currentTarget.value)}>{choices.map(one => <option key={one}>{one}</option>)}</select>
-          : <input value={value} disabled={reset} onInput={event => setValue(event.currentTarget.value)} autocomplete="off" spellcheck={false} autofocus />}
+          ? <select value={text} disabled={toDefault} onChange={event => setText(event.currentTarget.value)}>{choices.map(one => <option key={one}>{one}</option>)}</select>
+          : <input value={text} disabled={toDefault} onInput={event => setText(event.currentTarget.value)} autocomplete="off" spellcheck={false} autofocus />}
       </Field>
-      {setting.set && <label class="check"><input type="checkbox" checked={reset} onChange={event => setReset(event.currentTarget.checked)} /> Reset to the default{setting.default && ` (${hasAutoDefault(setting) ? 'auto' : printable(setting.default)})`}</label>}
+      {setting.set && <label class="check"><input type="checkbox" checked={toDefault} onChange={event => setToDefault(event.currentTarget.checked)} /> Reset to the default{setting.default && ` (${hasAutoDefault(setting) ? 'auto' : printable(setting.default)})`}</label>}
     </Doing>
   )
 }

@@ -3,7 +3,7 @@ import { ApiError, byKvctl, call, codes, explain } from '../api.ts'
 import { compare, encode, fromBase64, printable, read, show, toBase64, type Bytes } from '../bytes.ts'
 import { count, many, rate, size } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
-import { bound, byName, condition, Key, memberName, nameIn, word } from '../names.tsx'
+import { bound, byName, commandWith, condition, Key, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Doing, Empty, Facts, Field, Heading, Notice, Rows, Search } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import { Scheduled } from './operations.tsx'
@@ -248,7 +248,7 @@ function Split({ shard, at, why, close }: Own & { at: string, why?: string | und
   const name = good ? show(key as Bytes) : 'the key'
   return (
     <Doing close={close} ready={good} deed={{
-      title: `Split shard ${shard.id}`, button: 'Split', command: `kvctl shard split ${good ? word(name) : 'KEY'}`,
+      title: `Split shard ${shard.id}`, button: 'Split', command: commandWith('kvctl shard split', good ? name : 'KEY'),
       what: (
         <ul class="list">
           <li>Shard {shard.id} keeps the keys from {bound(shard.start, shard.start_internal, 'start')} up to {name}.</li>

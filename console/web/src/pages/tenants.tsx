@@ -7,6 +7,7 @@ import { memberName, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Doing, Empty, Facts, Field, Heading, Notice, Quota, Rows, Search } from '../parts.tsx'
 import { consoleAt } from '../tenancy.ts'
 import type { SeatStatus, TenantLimits, TenantStatus } from '../types.ts'
+import { ChangeLimits, useLimits } from './tenantlimits.tsx'
 
 /** listTenants returns all tenants, with unhealthy tenants first and deleted tenants last. */
 export async function listTenants(signal: AbortSignal): Promise<TenantStatus[]> {
@@ -45,7 +46,7 @@ export function Tenants({ query }: { query: URLSearchParams }) {
                       <tr><th>Name</th><th>State</th><th>Size</th><th class="number optional">Revision</th><th class="number roomy">Requests/s</th><th class="number optional">Clients</th><th class="optional">Hosts</th><th class="optional"><span class="unseen">Console</span></th></tr>
                     } row={one => <Row key={one.tenant.number} status={one} chosen={one === chosen} />} />
                     )}
-                {chosen && <About status={chosen} />}
+                {chosen && <About key={chosen.tenant.number} status={chosen} changed={polled.refresh} />}
               </div>
             </>
           )
@@ -58,18 +59,20 @@ export function Tenants({ query }: { query: URLSearchParams }) {
 function Create({ close }: { close: () => void }) {
   const [name, setName] = useState('')
   const [open, setOpen] = useState(false)
+  const limits = useLimits()
   return (
-    <Doing close={close} ready={name !== ''} deed={{
-      title: 'Create a tenant', button: 'Create', command: `kvctl tenant create ${name ? word(name) : 'NAME'}${open ? ' --open' : ''}`,
-      what: <p>The tenant starts empty, with the default limits. If the host cluster has authentication, the tenant admits no clients until it has a client CA or its own authentication, or is open. To set limits or a client CA, use the command’s flags.</p>,
+    <Doing close={close} ready={name !== '' && limits.valid} deed={{
+      title: 'Create a tenant', button: 'Create', command: `kvctl tenant create ${name ? word(name) : 'NAME'}${open ? ' --open' : ''}${limits.flags}`,
+      what: <p>The tenant starts empty. A limit of 0 means unlimited. If the host cluster has authentication, the tenant admits no clients until it has a client CA or its own authentication, or is open. To set a client CA, add <code>--client-ca</code> to the command.</p>,
       act: async () => {
-        const { notes = [] } = await call<{ notes?: string[] }>('tenantadmin/create', { name, settings: open ? { open } : undefined })
+        const { notes = [] } = await call<{ notes?: string[] }>('tenantadmin/create', { name, settings: { ...limits.changed, ...open && { open } } })
         return <>{name} was created.{notes.map(note => <Notice key={note} tone="warn" title={printable(note)} />)}</>
       },
     }}>
       <Field label="Name" hint="Up to 63 lowercase letters, digits and hyphens.">
         <input value={name} onInput={event => setName(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
       </Field>
+      {limits.fields}
       <label class="check"><input type="checkbox" checked={open} onChange={event => setOpen(event.currentTarget.checked)} /> Open: admit clients without credentials</label>
     </Doing>
   )
@@ -134,19 +137,22 @@ function Row({ status, chosen }: { status: TenantStatus, chosen: boolean }) {
   )
 }
 
-function About({ status }: { status: TenantStatus }) {
+function About({ status, changed }: { status: TenantStatus, changed: () => void }) {
   const { tenant } = status
   const page = consoleAt(status.client_urls, location.hostname)
   const name = printable(tenant.name)
   const refused = (status.seats ?? []).reduce((sum, seat) => sum + Number(seat.report?.refused ?? 0), 0)
   const admission = admissionLines(status.seats ?? [])
   const [opening, setOpening] = useState<boolean>()
+  const [limiting, setLimiting] = useState(false)
   return (
     <Aside title={name} back={href('tenants')}>
-      {opening !== undefined && <ChangeOpen name={tenant.name} open={opening} close={() => setOpening(undefined)} />}
+      {opening !== undefined && <ChangeOpen name={tenant.name} open={opening} close={() => { setOpening(undefined); changed() }} />}
+      {limiting && <ChangeLimits status={status} close={() => { setLimiting(false); changed() }} />}
       {status.trouble
         ? <Notice tone="bad" title={printable(status.trouble)}>{status.advice && <Command text={printable(status.advice)} />}</Notice>
         : <p><State status={status} /></p>}
+      {(tenant.state ?? 'SERVING') === 'SERVING' && <div class="deeds"><button type="button" onClick={() => setLimiting(true)}>Change quota and limits…</button></div>}
       {tenant.state === 'DELETED' && (
         <Notice tone="plain" title={`Its data is kept until ${moment(unix(tenant.purge_unix))}.`}>
           <Command text={`kvctl tenant undelete ${word(name)} --number ${tenant.number}`} />

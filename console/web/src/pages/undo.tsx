@@ -1,17 +1,18 @@
-// The undo dialog restores the keys under a prefix: choose a point in time, review the plan, then write.
+// The undo dialog restores one key or the keys under a prefix: choose a point in time, review the plan, then write.
 import { useEffect, useState } from 'preact/hooks'
 import { explain, forbidden } from '../api.ts'
-import { fromBase64, printable, show, toBase64, type Bytes } from '../bytes.ts'
+import { fromBase64, printable, read, show, toBase64, type Bytes } from '../bytes.ts'
 import { Difference } from '../diff.tsx'
 import { count, localInput, many, moment } from '../format.ts'
-import { usePoll } from '../hooks.ts'
+import { useAttempt, usePoll } from '../hooks.ts'
+import { readNumber } from '../input.ts'
 import { Key, word } from '../names.tsx'
-import { Badge, Command, Dialog, Field, Notice } from '../parts.tsx'
+import { Badge, Command, Dialog, Failure, Field, Notice } from '../parts.tsx'
 import { planUndo, reach, revisionAt, timeOf, writeUndo, type Reach, type UndoDifference, type UndoNote, type UndoPlan, type UndoProgress, type UndoRequest } from '../past.ts'
 import { compacted } from '../store.ts'
-import { plain } from '../values.ts'
 
-interface Choice { time: string, revision: string, deletedOnly: boolean, withoutLease: boolean, withLeased: boolean, namespace: string }
+/** Choice is the content of the form. If oneKey is set, the undo applies to `key` instead of the page's prefix. */
+interface Choice { oneKey: boolean, key: string, time: string, revision: string, deletedOnly: boolean, withoutLease: boolean, withLeased: boolean, namespace: string }
 
 /** Planned is an undo plan and a request that is limited to the changes in that plan. */
 interface Planned { request: UndoRequest, plan: UndoPlan }
@@ -29,39 +30,52 @@ function suggestedTime({ timed }: Reach): string {
   return earliest ? localInput(new Date(Math.max(Date.now() - 5 * 60_000, earliest.getTime() + 999))) : ''
 }
 
-/** Undo asks for a point in time. If `only` is set, it starts with the plan that undoes that one revision. */
-export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revision: string, only: string | undefined, close: () => void }) {
-  const [choice, setChoice] = useState<Choice>({ time: '', revision: revision === '0' ? '' : revision, deletedOnly: false, withoutLease: false, withLeased: false, namespace: '' })
+/** typedKey returns the key in the form, or why it is invalid. */
+function typedKey(text: string): { key?: Bytes, wrong?: string } {
+  try {
+    return text === '' ? {} : { key: read(text) }
+  } catch (error) {
+    return { wrong: explain(error) }
+  }
+}
+
+/**
+ * Undo asks for a point in time. `chosen` is the key that is open on the page. If `only` is set, the dialog starts with
+ * the plan that undoes that one revision.
+ */
+export function Undo({ prefix, chosen, revision, only, close }: { prefix: Bytes, chosen: Bytes | undefined, revision: string, only: string | undefined, close: () => void }) {
+  const [choice, setChoice] = useState<Choice>({
+    oneKey: chosen !== undefined, key: (chosen ?? prefix).length ? show(chosen ?? prefix) : '',
+    time: '', revision: revision === '0' ? '' : revision, deletedOnly: false, withoutLease: false, withLeased: false, namespace: '',
+  })
   const [planned, setPlanned] = useState<Planned>()
   const [progress, setProgress] = useState<UndoProgress>()
-  const [busy, setBusy] = useState(false)
-  const [error, setError] = useState<unknown>()
-  const run = (step: () => Promise<void>) => {
-    setBusy(true)
-    setError(undefined)
-    step().catch(setError).finally(() => setBusy(false))
-  }
-  const attempt = (step: () => Promise<void>) => (event: Event) => {
+  const attempts = useAttempt()
+  const { busy, error, run } = attempts
+  const attempt = (step: () => Promise<void>, changes = false) => (event: Event) => {
     event.preventDefault()
-    run(step)
+    run(step, changes)
   }
   const look = async (request: UndoRequest) => {
     const plan = await planUndo(request)
     setPlanned({ request: { ...request, until: plan.until ?? '0' }, plan })
     setProgress(undefined)
   }
-  const keys = { prefix: toBase64(prefix), namespace: choice.namespace, with_leased: choice.withLeased }
+  const { key } = choice.oneKey ? typedKey(choice.key) : {}
+  const to = Number(readNumber(choice.revision)) > 0 ? readNumber(choice.revision) : undefined
+  const complete = (key !== undefined && key.length > 0 || !choice.oneKey) && Boolean(only || to || choice.time)
+  const keys = { ...key ? { key: toBase64(key) } : { prefix: toBase64(prefix) }, namespace: choice.namespace, with_leased: choice.withLeased }
   const choose = async () => look({
     ...keys, deleted_only: choice.deletedOnly, without_lease: choice.withoutLease,
-    ...only ? { to: String(BigInt(only) - 1n), until: only } : { to: choice.revision || await revisionAt(new Date(choice.time)) },
+    ...only ? { to: String(BigInt(only) - 1n), until: only } : { to: to ?? await revisionAt(new Date(choice.time)) },
   })
-  useEffect(() => { if (only) run(choose) }, [])
+  useEffect(() => { if (only) run(choose, false) }, [])
   const { data: history } = usePoll(reach, 0)
   useEffect(() => { if (history) setChoice(old => old.time || old.revision ? old : { ...old, time: suggestedTime(history) }) }, [history])
   const change = (some: Partial<Choice>) => setChoice(old => ({ ...old, ...some }))
   const form = (
     <>
-      {only ? <p>Only the changes of revision {count(only)} are undone.</p> : <When choice={choice} history={history} change={change} />}
+      {only ? <p>Only the changes of revision {count(only)} are undone.</p> : <><Which choice={choice} prefix={prefix} change={change} /><When choice={choice} wrong={choice.revision.trim() !== '' && !to} history={history} change={change} /></>}
       <Options choice={choice} change={change} />
     </>
   )
@@ -70,20 +84,25 @@ export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revisio
     // Other clients may have written between the revisions of the undo.
     written_by_undo: progress?.first !== progress?.last })
   return (
-    <Dialog title="Undo changes" wide={planned !== undefined} close={close}>
-      <form onSubmit={attempt(planned ? () => write(planned) : choose)}>
+    <Dialog title="Undo changes" wide={planned !== undefined} disposable={planned !== undefined} close={close}>
+      <form onSubmit={planned ? attempt(() => write(planned), true) : attempt(choose)}>
         <div class="body undo">
-          <p>{prefix.length ? <>Keys that begin with <Key text={show(prefix)} /></> : <b>All keys</b>}{planned && `, as of revision ${count(planned.request.to)}`}</p>
-          {error !== undefined && <Notice tone="bad" title={failure(error)} />}
+          {(planned || only) && (
+            <p>
+              {key ? <>The key <Key text={show(key)} /></> : prefix.length ? <>Keys that begin with <Key text={show(prefix)} /></> : <b>All keys</b>}
+              {planned && `, as of revision ${count(planned.request.to)}`}
+            </p>
+          )}
+          <Failure attempt={attempts} title={failure(error)} />
           {progress ? <Written progress={progress} /> : planned ? <Plan plan={planned.plan} /> : form}
-          {planned && !progress?.done && <Command text={command(prefix, planned.request)} />}
+          {planned && !progress?.done && <Command text={command(planned.request)} />}
         </div>
         <footer>
           {progress?.first && <button type="button" class="first" disabled={busy} onClick={attempt(takeBack)}>Revert this undo…</button>}
-          {planned && !progress && <button type="button" disabled={busy} onClick={() => { setPlanned(undefined); setError(undefined) }}>Back</button>}
+          {planned && !progress && <button type="button" disabled={busy} onClick={() => { setPlanned(undefined); attempts.clear() }}>Back</button>}
           <button type="button" onClick={close}>{progress || busy ? 'Close' : 'Cancel'}</button>
           {!progress && (
-            <button type="submit" class="primary" disabled={busy || (planned ? keysOf(planned.plan) === 0 : !only && !choice.time && !choice.revision)}>
+            <button type="submit" class="primary" disabled={busy || (planned ? keysOf(planned.plan) === 0 : !complete)}>
               {busy ? 'Working…' : planned ? `Write ${many(keysOf(planned.plan), 'key')}` : 'Review changes'}
             </button>
           )}
@@ -98,24 +117,43 @@ function failure(error: unknown): string {
   return forbidden(error) ? 'That point in time is before the last compaction, so the undo needs the root role.' : 'That point in time is outside the retention window.'
 }
 
-function command(prefix: Bytes, request: UndoRequest): string {
+function command(request: UndoRequest): string {
+  const selected = fromBase64(request.key ?? request.prefix)
   return [
-    `kvctl undo --prefix --to-rev ${request.to} --until-rev ${request.until}`, request.deleted_only && '--deleted-only', request.without_lease && '--without-lease',
-    request.with_leased && '--with-leased', request.written_by_undo && '--written-by-undo', request.namespace && `--namespace ${word(request.namespace)}`, '--', prefix.length ? word(show(prefix)) : "''",
+    `kvctl undo ${request.key ? '--exact' : '--prefix'} --to-rev ${request.to} --until-rev ${request.until}`, request.deleted_only && '--deleted-only', request.without_lease && '--without-lease',
+    request.with_leased && '--with-leased', request.written_by_undo && '--written-by-undo', request.namespace && `--namespace ${word(request.namespace)}`, '--', selected.length ? word(show(selected)) : "''",
   ].filter(Boolean).join(' ')
 }
 
 interface Form { choice: Choice, change: (some: Partial<Choice>) => void }
 
-function When({ choice, history, change }: Form & { history: Reach | undefined }) {
+function Which({ choice, prefix, change }: Form & { prefix: Bytes }) {
+  return (
+    <>
+      <Field label="Keys to undo">
+        <select value={choice.oneKey ? 'key' : 'prefix'} onChange={event => change({ oneKey: event.currentTarget.value === 'key' })}>
+          <option value="prefix">{prefix.length ? `All keys that begin with ${show(prefix)}` : 'All keys'}</option>
+          <option value="key">One key</option>
+        </select>
+      </Field>
+      {choice.oneKey && (
+        <Field label="Key" wrong={typedKey(choice.key).wrong} hint="The key may have been deleted.">
+          <input class="mono" value={choice.key} onInput={event => change({ key: event.currentTarget.value })} spellcheck={false} autocapitalize="none" autocomplete="off" />
+        </Field>
+      )}
+    </>
+  )
+}
+
+function When({ choice, wrong, history, change }: Form & { wrong: boolean, history: Reach | undefined }) {
   const since = timeOf(history?.timed)
   return (
     <>
       <Field label="Time" hint={`Choose a time shortly before the mistake, in your time zone.${since ? ` History is available from ${moment(since)}.` : ''}`}>
         <input type="datetime-local" step={1} value={choice.time} onInput={event => change({ time: event.currentTarget.value, revision: '' })} autofocus />
       </Field>
-      <Field label="Or a revision" hint={history && `The oldest available revision is ${count(history.oldest?.revision)}.`}>
-        <input class="short" inputMode="numeric" pattern="[1-9][0-9]{0,17}" value={choice.revision} onInput={event => change({ revision: event.currentTarget.value.trim(), time: '' })} autocomplete="off" />
+      <Field label="Or a revision" wrong={wrong ? 'Enter a whole number above 0.' : undefined} hint={history && `The oldest available revision is ${count(history.oldest?.revision)}.`}>
+        <input class="short" inputMode="numeric" value={choice.revision} onInput={event => change({ revision: event.currentTarget.value, time: '' })} autocomplete="off" />
       </Field>
     </>
   )
@@ -183,14 +221,13 @@ const actions = { BACK: 'to restore', CHANGED: 'to revert', DELETED: 'to delete'
 function Example({ of }: { of: UndoDifference }) {
   const then = fromBase64(of.then), now = fromBase64(of.now)
   const whole = then.length === Number(of.then_bytes ?? 0) && now.length === Number(of.now_bytes ?? 0)
-  const [from, to] = [now, then].map(value => value.length ? plain(value) : '') as [string, string]
   return (
     <div class="example">
       <p>
         {of.change && <Badge tone={tones[of.change]}>{actions[of.change]}</Badge>} <Key text={show(fromBase64(of.key))} />{' '}
         <span class="faint">{of.object ? printable(of.object) : !whole && 'only the beginning of the value is shown'}</span>
       </p>
-      {!of.object && from !== to && <Difference from={from} to={to} />}
+      {!of.object && of.now !== of.then && <Difference from={now} to={then} />}
     </div>
   )
 }

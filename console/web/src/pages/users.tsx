@@ -1,9 +1,9 @@
 import { useState } from 'preact/hooks'
 import { call, explain, forbidden, whoami } from '../api.ts'
-import { after, next, printable, read, toBase64, type Bytes } from '../bytes.ts'
+import { after, fromBase64, next, printable, read, toBase64, type Bytes } from '../bytes.ts'
 import { many } from '../format.ts'
 import { href, usePoll, type Polled } from '../hooks.ts'
-import { word } from '../names.tsx'
+import { commandWith } from '../names.tsx'
 import { Answered, Aside, Badge, Doing, Empty, Field, Heading, Notice } from '../parts.tsx'
 import { kinds, permits, words, type Kind, type Permission, type Role } from '../permits.ts'
 
@@ -132,7 +132,7 @@ function Permissions({ role, revoke }: { role: Role, revoke?: (permission: Permi
 }
 
 function AboutUser({ user, all, changed }: { user: string, all: All, changed: () => void }) {
-  const polled: Polled<Role[]> = usePoll(signal => rolesOf(user, signal), 0, [user])
+  const polled: Polled<Role[]> = usePoll(signal => rolesOf(user, signal), 15_000, [user])
   const [deed, setDeed] = useState<'password' | 'delete' | 'grant' | { revoke: string }>()
   const close = () => { setDeed(undefined); polled.refresh(); changed() }
   const name = printable(user)
@@ -156,14 +156,14 @@ function AboutUser({ user, all, changed }: { user: string, all: All, changed: ()
                 {deed === 'password' && <Password user={user} close={close} />}
                 {typeof deed === 'object' && (
                   <Doing close={close} deed={{
-                    title: `Revoke a role from ${name}`, button: 'Revoke', command: `kvctl user revoke-role ${word(user)} ${word(deed.revoke)}`,
+                    title: `Revoke a role from ${name}`, button: 'Revoke', command: commandWith('kvctl user revoke-role', user, deed.revoke),
                     what: <p>{name} immediately loses the permissions that only the role {printable(deed.revoke)} grants. Watches that are no longer permitted are canceled.</p>,
                     act: async () => { await call('auth/user/revoke', { name: user, role: deed.revoke }); return 'The role was revoked.' },
                   }} />
                 )}
                 {deed === 'delete' && (
                   <Doing close={close} deed={{
-                    title: `Delete ${name}`, button: 'Delete', danger: true, command: `kvctl user delete ${word(user)}`,
+                    title: `Delete ${name}`, button: 'Delete', danger: true, command: commandWith('kvctl user delete', user),
                     what: <p>{name} can no longer sign in, and the user’s tokens are rejected. Keys that {name} wrote are kept.</p>,
                     act: async () => { await call('auth/user/delete', { name: user }); return `${name} was deleted.` },
                   }} />
@@ -202,7 +202,7 @@ function May({ roles, name }: { roles: Role[], name: string }) {
 }
 
 function AboutRole({ name, changed }: { name: string, changed: () => void }) {
-  const polled = usePoll(signal => role(name, signal), 0, [name])
+  const polled = usePoll(signal => role(name, signal), 15_000, [name])
   const [deed, setDeed] = useState<'grant' | 'delete' | Permission>()
   const close = () => { setDeed(undefined); polled.refresh(); changed() }
   const shown = printable(name)
@@ -228,7 +228,7 @@ function AboutRole({ name, changed }: { name: string, changed: () => void }) {
             )}
             {deed === 'delete' && (
               <Doing close={close} deed={{
-                title: `Delete the role ${shown}`, button: 'Delete', danger: true, command: `kvctl role delete ${word(name)}`,
+                title: `Delete the role ${shown}`, button: 'Delete', danger: true, command: commandWith('kvctl role delete', name),
                 what: <p>The role is revoked from all users, who lose the permissions that only this role grants.</p>,
                 act: async () => { await call('auth/role/delete', { role: name }); return 'The role was deleted.' },
               }} />
@@ -241,9 +241,7 @@ function AboutRole({ name, changed }: { name: string, changed: () => void }) {
 }
 
 function revocation(role: string, permission: Permission): string {
-  // Offer the etcdctl-style command only if its key arguments are printable ASCII.
-  const key = atob(permission.key ?? ''), end = atob(permission.range_end ?? '')
-  return /^[\x20-\x7e]+$/.test(key) && /^[\x20-\x7e]*$/.test(end) ? `kvctl role revoke-permission ${word(role)} ${word(key)}${end ? ' ' + word(end) : ''}` : ''
+  return commandWith('kvctl role revoke-permission', role, fromBase64(permission.key), ...permission.range_end ? [fromBase64(permission.range_end)] : [])
 }
 
 function Grant({ name, close }: { name: string, close: () => void }) {
@@ -285,7 +283,7 @@ function GiveRole({ user, roles, close }: { user: string, roles: string[], close
   const [chosen, setChosen] = useState(roles.find(one => one !== 'root') ?? roles[0] ?? '')
   return (
     <Doing close={close} ready={chosen !== ''} deed={{
-      title: `Grant a role to ${printable(user)}`, button: 'Grant', command: `kvctl user grant-role ${word(user)} ${chosen ? word(chosen) : 'ROLE'}`,
+      title: `Grant a role to ${printable(user)}`, button: 'Grant', command: commandWith('kvctl user grant-role', user, chosen || 'ROLE'),
       what: <p>{chosen === '' ? 'The user already has every role.' : chosen === 'root' ? `${printable(user)} gets full access, including managing users and the cluster.` : `${printable(user)} immediately gets the permissions of ${printable(chosen)}.`}</p>,
       act: async () => { await call('auth/user/grant', { user, role: chosen }); return 'The role was granted.' },
     }}>
@@ -312,7 +310,7 @@ function Password({ user, close }: { user: string, close: () => void }) {
   const [password, setPassword] = useState('')
   return (
     <Doing close={close} ready={password !== ''} deed={{
-      title: `Change the password of ${printable(user)}`, button: 'Change', command: `kvctl user passwd ${word(user)}`,
+      title: `Change the password of ${printable(user)}`, button: 'Change', command: commandWith('kvctl user passwd', user),
       what: <p>The old password and its tokens stop working immediately{user === whoami() && ': you will have to sign in again'}.</p>,
       act: async () => { await call('auth/user/changepw', { name: user, password }); return 'The password was changed.' },
     }}>
@@ -325,7 +323,7 @@ function NewRole({ close }: { close: () => void }) {
   const [name, setName] = useState('')
   return (
     <Doing close={close} ready={name !== ''} deed={{
-      title: 'New role', button: 'Create', command: `kvctl role add ${name ? word(name) : 'ROLE'}`, what: <p>A new role has no permissions.</p>,
+      title: 'New role', button: 'Create', command: commandWith('kvctl role add', name || 'ROLE'), what: <p>A new role has no permissions.</p>,
       act: async () => { await call('auth/role/add', { name }); return 'The role was created. Select it to grant permissions.' },
     }}>
       <Field label="Name"><input value={name} onInput={event => setName(event.currentTarget.value)} autocomplete="off" autocapitalize="none" spellcheck={false} autofocus /></Field>
@@ -334,7 +332,9 @@ function NewRole({ close }: { close: () => void }) {
 }
 
 function Switch({ all, close }: { all: All, close: () => void }) {
-  if (all.enabled) {
+  // The dialog must not turn into its opposite if another client makes the same change.
+  const [enabled] = useState(all.enabled)
+  if (enabled) {
     return (
       <Doing close={close} deed={{
         title: 'Disable authentication', button: 'Disable', danger: true, confirm: 'disable', command: 'kvctl auth disable',
