@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/cli"
@@ -28,13 +29,13 @@ func allCommands(parent *cobra.Command) (all []*cobra.Command) {
 
 // The sentences of kvctl's own commands must become JSON, whichever command prints them.
 func TestEveryCommandTurnsItsTextIntoJSON(t *testing.T) {
-	t.Setenv("KVCTL_CONTEXTS_FILE", filepath.Join(t.TempDir(), "contexts.yaml"))
-	t.Setenv("ETCDCTL_CONTEXTS_FILE", "") // restored afterward; kvctl sets it
+	contexts := filepath.Join(t.TempDir(), "contexts.yaml")
+	require.NoError(t, os.WriteFile(contexts, nil, 0o600))
 	for i := range allCommands(newRoot()) {
 		root := newRoot()
 		cmd, out := allCommands(root)[i], &strings.Builder{}
 		root.SetOut(out)
-		require.NoError(t, cmd.ParseFlags([]string{"-w", "json"}))
+		require.NoError(t, cmd.ParseFlags([]string{"-w", "json", "--contexts-file", contexts}))
 		err := root.PersistentPreRunE(cmd, nil)
 		if name := cli.CommandName(cmd); slices.Contains([]string{"completion", "help", "options"}, name) {
 			require.ErrorContains(t, err, "has no JSON output")
@@ -62,6 +63,7 @@ func TestCommandsPrintOnlyJSONAndAcceptPathsAndDurations(t *testing.T) {
 	c := startRestartableCluster(t)
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.Mkdir("backups", 0o700))
+	require.NoError(t, os.WriteFile("contexts.yaml", nil, 0o600))
 	endpoints := []string{"--endpoints", c.clients[0], "--contexts-file=contexts.yaml", "--command-timeout=1d", "-w", "json"}
 	for _, step := range []struct{ line, want string }{
 		{"version", `"kvctl":`}, {"put k v", "header"}, {"get k", "kvs"}, {"put k w", "header"}, {"del other", "header"}, {"history k", "versions"},
@@ -70,8 +72,8 @@ func TestCommandsPrintOnlyJSONAndAcceptPathsAndDurations(t *testing.T) {
 		{"endpoint status", "Status"}, {"endpoint hashkv", "HashKV"}, {"member list", "members"}, {"cluster versions", "level"},
 		{"heat --since 1d --ago 1d", "rows"}, {"events --since 1d", "events"}, {"tree", "nodes"}, {"space", "total"}, {"slow", "slowest"},
 		{"cluster settings set history-seconds 1d", `"value":"86400"`}, {"cluster settings reset history-seconds", `"set":false`},
-		{"limit set l --writes 1000", "writes"}, {"limit list", "limits"}, {"limit remove l", "{"},
-		{"shard list", "replicas"}, {"shard rebalance", "decisions"}, {"shard transfer 1 any", "{"},
+		{"limit set l --prefix l --writes 1000", "writes"}, {"limit list", "limits"}, {"limit remove l", "{"},
+		{"shard list", "replicas"}, {"shard rebalance", "decisions"}, {"shard transfer 2 any", "{"},
 		{"backup start backups --keep 2w", "file:///"}, {"backup snapshot", `"revision":`}, {"backup status", `"keepDays":14`},
 		{"backup verify backups", `"toRevision":`}, {"backup list ./backups", "{"}, {"backup restore backups -o restored.db", "message"},
 		{"undo k --to-rev 3 --from backups --dry-run", "total"}, {"backup stop", "has ended"},
@@ -84,10 +86,10 @@ func TestCommandsPrintOnlyJSONAndAcceptPathsAndDurations(t *testing.T) {
 		{"auth enable", "has succeeded"}, {"auth disable --user root:all", "has succeeded"}, {"auth status", "header"},
 	} {
 		out, errs, code := kvctlProcess(t, "", slices.Concat(endpoints, strings.Fields(step.line))...)
-		require.Zero(t, code, "%s: %s%s", step.line, out, errs)
-		require.Contains(t, out, step.want, step.line)
+		assert.Zero(t, code, "%s: %s%s", step.line, out, errs)
+		assert.Contains(t, out, step.want, step.line)
 		for lines := bufio.NewScanner(strings.NewReader(out)); lines.Scan(); {
-			require.True(t, json.Valid(lines.Bytes()), "%s: %s", step.line, lines.Text())
+			assert.True(t, json.Valid(lines.Bytes()), "%s: %s", step.line, lines.Text())
 		}
 	}
 }
