@@ -20,7 +20,8 @@ import (
 // allCommands returns the commands that have no subcommands.
 func allCommands(parent *cobra.Command) (all []*cobra.Command) {
 	for _, cmd := range parent.Commands() {
-		if all = append(all, allCommands(cmd)...); !cmd.HasSubCommands() {
+		all = append(all, allCommands(cmd)...)
+		if !cmd.HasSubCommands() {
 			all = append(all, cmd)
 		}
 	}

@@ -25,7 +25,7 @@ func TestConsoleDoesWhatItsDialogsSay(t *testing.T) {
 // TestConsoleReportsFaultsWithinSeconds freezes and kills members, and moves the backup's directory
 // away.
 func TestConsoleReportsFaultsWithinSeconds(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()       // it mostly waits
 	dir := t.TempDir() // removed after the members have stopped
 	browse(t, "faults.ts", start(t, nil, "--unsafe-no-fsync"), "KVD_TEST_BACKUP="+dir)
 }

@@ -102,8 +102,8 @@ func (w *writer) checkCopies(ctx context.Context) error {
 	defer cancel()
 	own, err := w.listMarkers(short, w.timeline)
 	if err != nil {
-		// Keep storing changes; the survey reports a storage that cannot be listed. Make a heartbeat
-		// due, so that an idle writer finds out now whether it can still store files.
+		// Keep storing changes; the survey reports a storage that cannot be listed. Make a
+		// heartbeat due, so that an idle writer finds out now whether it can still store files.
 		w.stored = time.Time{}
 		return ctx.Err()
 	}

@@ -70,7 +70,7 @@ func (n *Node) problemEvents() (last map[problemID]problemRecord, order []proble
 
 func (r problemRecord) lasts() bool { return r.ClusterEvent != nil && !r.Problem.Ended }
 
-// elapsed matches the words that say how long a problem has lasted so far, such as ", for 8 seconds".
+// elapsed matches the words for how long a problem has lasted so far, such as ", for 8 seconds".
 var elapsed = regexp.MustCompile(`,? for (\d+ (second|minute|hour|day)s?|(\d+[hms])+)\b`)
 
 // end returns the event that ends a problem. It omits the durations of the problem's first moments.
