@@ -95,7 +95,6 @@ type sequencerEvent struct {
 	member     int
 	number     uint64
 	generation int
-	end        func(bool) bool
 	cmd        *kvdpb.PlacementCommand
 }
 

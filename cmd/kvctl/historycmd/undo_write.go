@@ -128,7 +128,7 @@ func (w *undoWriter) outlastDeletion(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("Kubernetes keeps deleting objects of the namespace: stop the client that deletes them")
+	return errors.New("the namespace's objects are deleted again and again: stop the client that deletes them")
 }
 
 // reversal returns the command that reverts exactly the writes of this undo.
