@@ -4,6 +4,7 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -62,6 +63,16 @@ func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.
 		}
 	}
 	check := func(caller *auth.Caller) error { return caller.KV(req, c.Auth.KeysOf(ctx)) }
+	if mayWrite(req) {
+		// This member may have learned of a fence after CheckAlarms. The sequencer rejects only
+		// requests that write, so a failed compare would still return the old cluster's data.
+		return c.Auth.Run(ctx, check, func(ctx context.Context) error {
+			if auth.Fenced(ctx) {
+				return rpctypes.ErrGRPCCorrupt
+			}
+			return do(ctx)
+		})
+	}
 	if r, ok := req.(*pb.RangeRequest); !ok || !r.Serializable {
 		return c.Auth.Run(ctx, check, do)
 	}

@@ -126,6 +126,10 @@ func Exempt(ctx context.Context) context.Context {
 // pass it to the shard in shard.Request.Auth. It is zero if authentication was disabled.
 func Version(ctx context.Context) uint64 { return markOf(ctx).version }
 
+// Fenced reports whether a request was authorized under a migration's fence or cutover alarm. The
+// sequencer rejects the request unless its own auth version shows the same.
+func Fenced(ctx context.Context) bool { return Version(ctx)&ownership.AuthFenced != 0 }
+
 // IsOld reports whether an error means that a request was not executed because it was authorized
 // under an outdated auth version.
 func IsOld(err error) bool {

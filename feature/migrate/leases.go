@@ -3,13 +3,16 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/proto/alarmid"
+	"github.com/kvd-io/kvd/version"
 )
 
 // renewalTimeout is how long a lease keep-alive waits before it fails, while a migration is cutting
@@ -64,25 +67,30 @@ func (l *Leases) List(ctx context.Context) (all []lease.Info, revision int64, er
 // rejects other writes when they request a revision. Lease grants and revocations request none, so
 // they need this check.
 func (l *Leases) checkFence(ctx context.Context) error {
-	if alarms, err := l.alarms(ctx, authorizedUnderFence(ctx)); !hasAlarm(alarms, alarmid.Fence) {
+	if alarms, err := l.alarms(ctx, auth.Fenced(ctx) || l.fenceUnreported()); !hasAlarm(alarms, alarmid.Fence) {
 		return err
 	}
 	return rpctypes.ErrGRPCCorrupt
 }
 
+// fenceUnreported is true below level 11, where the sequencer does not report the migration alarms.
+// Every change of a lease then catches up with the cluster state. Reads do not, so `migrate switch`
+// treats such a source like an etcd, whose clients must have moved.
+func (l *Leases) fenceUnreported() bool { return l.Level() < version.Level11 }
+
 // KeepAlive implements api.Leases.
 func (l *Leases) KeepAlive(ctx context.Context, id int64) (lease.Info, error) {
-	info, err := l.Manager.KeepAlive(ctx, id)
-	if err != nil {
-		return info, err
+	info, missing := l.Manager.KeepAlive(ctx, id)
+	if missing != nil && !errors.Is(missing, rpctypes.ErrGRPCLeaseNotFound) {
+		return info, missing
 	}
 	// Check the alarms after the renewal, not before, because the renewal may have been delayed
-	// until after the cutover.
-	switch alarms, err := l.alarms(ctx, info.Fenced); {
+	// until after the cutover. A lease that is missing here may exist in the new cluster.
+	switch alarms, err := l.alarms(ctx, info.Fenced || l.fenceUnreported()); {
 	case err != nil:
 		return lease.Info{}, err
 	case !hasAlarm(alarms, alarmid.Cutover):
-		return info, nil
+		return info, missing
 	case !l.active(alarmid.Cutover): // this member lags, and would not notice an aborted cutover
 		return lease.Info{}, rpctypes.ErrGRPCTimeout
 	}

@@ -42,37 +42,39 @@ func replacementAt(level version.Level, alarms Alarms) *Replacement {
 }
 
 func TestReadChecksAlarmsOnlyIfSequencerHasOne(t *testing.T) {
-	alarms := &laggingAlarms{}
-	r := replacementAt(version.Level11, alarms)
-	require.NoError(t, r.CheckRead(t.Context()))
-	require.Zero(t, alarms.barriers)
-	alarms.committed = []*kvdpb.Alarm{{Member: alarmid.Cutover}}
-	require.ErrorIs(t, r.checkRead(t.Context(), true), errReplaced)
+	for _, level := range []version.Level{version.Level10, version.Level11} {
+		alarms := &laggingAlarms{}
+		r := replacementAt(level, alarms)
+		require.NoError(t, r.CheckRead(t.Context()))
+		require.Zero(t, alarms.barriers)
+		alarms.committed = []*kvdpb.Alarm{{Member: alarmid.Cutover}}
+		require.ErrorIs(t, r.checkRead(t.Context(), true), errReplaced)
+	}
 }
 
 func TestMemberThatAppliesNothingRejectsReadsOnlyAfterTheCutover(t *testing.T) {
 	alarms := &laggingAlarms{hung: true, committed: []*kvdpb.Alarm{{Member: alarmid.Fence}}}
-	r := replacementAt(version.Level10, alarms)
-	require.NoError(t, r.CheckRead(t.Context()))
+	r := replacementAt(version.Level11, alarms)
+	require.NoError(t, r.checkRead(t.Context(), true))
 	alarms.committed = append(alarms.committed, &kvdpb.Alarm{Member: alarmid.Cutover})
-	require.ErrorIs(t, r.CheckRead(t.Context()), errReplaced)
+	require.ErrorIs(t, r.checkRead(t.Context(), true), errReplaced)
 }
 
-func TestEveryReadChecksAlarmsBelowLevel11(t *testing.T) {
+func TestEveryReadUnderFenceChecksAlarms(t *testing.T) {
 	alarms := &laggingAlarms{}
-	l := replacementAt(version.Level10, alarms)
-	require.NoError(t, l.CheckRead(t.Context()))
+	l := replacementAt(version.Level11, alarms)
+	require.NoError(t, l.checkRead(t.Context(), true))
 
 	alarms.committed, alarms.err = []*kvdpb.Alarm{{Member: alarmid.Fence}}, errors.New("cut off")
-	require.Equal(t, codes.Unavailable, status.Code(l.CheckRead(t.Context())))
+	require.Equal(t, codes.Unavailable, status.Code(l.checkRead(t.Context(), true)))
 	alarms.err = nil
-	require.NoError(t, l.CheckRead(t.Context()))
+	require.NoError(t, l.checkRead(t.Context(), true))
 
 	alarms.committed = []*kvdpb.Alarm{{Member: alarmid.Fence}, {Member: alarmid.Cutover}}
-	require.ErrorIs(t, l.CheckRead(t.Context()), errReplaced)
+	require.ErrorIs(t, l.checkRead(t.Context(), true), errReplaced)
 
 	alarms.committed = nil
-	require.NoError(t, l.CheckRead(t.Context()), "the cutover was aborted")
+	require.NoError(t, l.checkRead(t.Context(), true), "the cutover was aborted")
 }
 
 func TestLaggingMemberRejectsLeaseChangesWhileMigrationBlocksWrites(t *testing.T) {

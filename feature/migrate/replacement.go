@@ -15,7 +15,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -50,13 +49,7 @@ func (r *Replacement) Replaced() error {
 
 // CheckRead implements api.Replacement.
 func (r *Replacement) CheckRead(ctx context.Context) error {
-	return r.checkRead(ctx, authorizedUnderFence(ctx))
-}
-
-// authorizedUnderFence reports whether a request's auth version shows a migration alarm. The
-// sequencer rejects the request unless its own version is the same.
-func authorizedUnderFence(ctx context.Context) bool {
-	return auth.Version(ctx)&ownership.AuthFenced != 0
+	return r.checkRead(ctx, auth.Fenced(ctx))
 }
 
 func (r *Replacement) checkRead(ctx context.Context, fenced bool) error {
@@ -71,10 +64,9 @@ func (r *Replacement) checkRead(ctx context.Context, fenced bool) error {
 }
 
 // alarms returns the migration alarms for a request. fenced tells whether the sequencer had one
-// when it handled the request. If it had none, no message is needed. Below level 11, the sequencer
-// does not report these alarms, so every request catches up with the cluster state.
+// when it handled the request. If it had none, no message is needed.
 func (r *Replacement) alarms(ctx context.Context, fenced bool) ([]*kvdpb.Alarm, error) {
-	if !fenced && r.Level() >= version.Level11 && !clusterstate.Fenced(r.Placement.ActiveAlarms()) {
+	if !fenced && !clusterstate.Fenced(r.Placement.ActiveAlarms()) {
 		return nil, nil
 	}
 	wait, cancel := context.WithTimeout(ctx, checkTimeout)

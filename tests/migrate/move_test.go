@@ -267,6 +267,7 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 		"get": last(from.Get(ctx, "short")), "future get": last(from.Get(ctx, "short", clientv3.WithRev(1<<40))),
 		"txn":   last(from.Txn(ctx).Then(clientv3.OpGet("short")).Commit()),
 		"lease": last(from.TimeToLive(ctx, short.ID)), "leases": last(from.Leases(ctx)),
+		"keep-alive of an unknown lease": last(from.KeepAliveOnce(ctx, short.ID+1)),
 	} {
 		require.ErrorContains(t, err, "has been migrated", name)
 	}
