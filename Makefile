@@ -185,9 +185,16 @@ test-power-loss: build ## Cut the power of members on loop devices, and check th
 	tests/powerloss/machine.sh
 	$(CLUSTER_ENV) KVD_TEST_POWER_LOSS=1 go test -count=1 -timeout 5m -exec 'unshare --mount' ./tests/powerloss $(ARGS)
 
+# An S3 server, from conda-forge.
+SEAWEEDFS := .tools/seaweedfs/bin/weed
+
+$(SEAWEEDFS):
+	@command -v micromamba >/dev/null || { echo 'This test needs micromamba, or $@: https://github.com/seaweedfs/seaweedfs/releases' >&2; exit 1; }
+	micromamba create -y -q -p .tools/seaweedfs -c conda-forge seaweedfs
+
 .PHONY: test-console
-test-console: build $(WEB) ## Test the console in a browser against real clusters. Needs Node, npm and chromium.
-	$(CLUSTER_ENV) go test -count=1 -timeout 5m ./tests/console
+test-console: build $(WEB) $(SEAWEEDFS) ## Test the console in a browser against real clusters. Needs Node, npm, chromium and micromamba.
+	$(CLUSTER_ENV) KVD_TEST_SEAWEEDFS=$(CURDIR)/$(SEAWEEDFS) go test -count=1 -timeout 10m ./tests/console
 
 # The npm package etcd3, and the tools that check its tests.
 ETCD3 := tests/clients/etcd3/node_modules/.package-lock.json
@@ -201,13 +208,6 @@ test-clients: export KVD_TEST_ETCDS := $(CURDIR)/.tools/etcd
 test-clients: build .tools/etcd/3.7/etcd $(ETCD3) ## Compare kvd's responses with etcd's, also through nginx, and run npm's etcd3. Needs nginx, Node and npm.
 	cd tests/clients/etcd3 && npm run --silent check
 	$(CLUSTER_ENV) go test -count=1 -parallel 4 -timeout 5m ./tests/clients $(ARGS)
-
-# An S3 server, from conda-forge.
-SEAWEEDFS := .tools/seaweedfs/bin/weed
-
-$(SEAWEEDFS):
-	@command -v micromamba >/dev/null || { echo 'test-archive needs micromamba, or $@: https://github.com/seaweedfs/seaweedfs/releases' >&2; exit 1; }
-	micromamba create -y -q -p .tools/seaweedfs -c conda-forge seaweedfs
 
 .PHONY: test-archive
 test-archive: build $(SEAWEEDFS) ## Test the continuous backup against a real S3 server on loopback.
