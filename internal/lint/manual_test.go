@@ -7,6 +7,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -73,6 +74,28 @@ func TestDocsIndexListsEveryPage(t *testing.T) {
 			t.Errorf("docs/README.md does not list %s", page)
 		}
 	}
+}
+
+// measuredFigure matches the numbers that only a measurement yields: those with a decimal point or
+// with three or more digits.
+var measuredFigure = regexp.MustCompile(`\d+([.,]\d+)+|\d{3,}`)
+
+func TestReadmeRepeatsOnlyPublishedFigures(t *testing.T) {
+	// The outages after failures are in evaluate.md.
+	published := measuredFigure.FindAllString(readFile(t, "docs/performance.md")+readFile(t, "docs/evaluate.md"), -1)
+	checked := 0
+	for section := range strings.SplitSeq(readFile(t, "README.md"), "\n## ") {
+		if title, _, _ := strings.Cut(section, "\n"); title != "Highlights" && title != "Benchmarks" && title != "Limitations" {
+			continue
+		}
+		checked++
+		for _, figure := range measuredFigure.FindAllString(section, -1) {
+			if !slices.Contains(published, figure) {
+				t.Errorf("README.md has the figure %s, which is not in docs/performance.md or docs/evaluate.md", figure)
+			}
+		}
+	}
+	require.Equal(t, 3, checked)
 }
 
 func TestRunbookCoversEveryAlert(t *testing.T) {
