@@ -33,7 +33,7 @@ func TestConsoleWorksWithClientCertificatesAndPasswords(t *testing.T) {
 // console shows.
 func TestConsoleStartsAndStopsEncryptedBackupToS3(t *testing.T) {
 	target := fmt.Sprintf("s3://%s/store?region=%s&endpoint=%s", testcluster.S3Bucket, testcluster.S3Region, testcluster.StartS3(t).Endpoint())
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "KEY_FILE"), []byte(key.String()), 0o600))
