@@ -18,6 +18,8 @@ const (
 	sampleEvery = 2 * time.Second
 	// toleratedLag is the lag up to which the standby counts as current.
 	toleratedLag = 5 * time.Second
+	// gapAfter is how old the last proof that the standby was current may be before a gap begins.
+	gapAfter = toleratedLag + sampleEvery
 	// silenceTimeout is how long the source may be unreachable before the leader reads its
 	// credentials and connects again.
 	silenceTimeout = 15 * time.Second
@@ -63,7 +65,7 @@ func (f *Follower) measure(ctx context.Context, from *source.Source, r *client.R
 // if checked is set, because a restored source reuses revisions.
 func (f *Follower) judge(ctx context.Context, checked bool, follower *kvdpb.StandbyFollower, lag *client.LagMeter) error {
 	// Check the previous sample first. If this process was paused, the new one is reached quickly.
-	if time.Since(lag.Current.At) > toleratedLag+sampleEvery {
+	if time.Since(lag.Current.At) > gapAfter {
 		if err := f.beginGap(ctx, follower, lag.Current); err != nil {
 			return err
 		}
@@ -72,6 +74,7 @@ func (f *Follower) judge(ctx context.Context, checked bool, follower *kvdpb.Stan
 		return nil
 	}
 	lag.Reach(f.view().WindowEnd - 1)
+	f.lastCurrent.Store(new(lag.Current))
 	current := time.Since(lag.Current.At) <= toleratedLag
 	f.locked(func() {
 		f.mu.current = lag.Current.At
@@ -91,6 +94,19 @@ func (f *Follower) beginGap(ctx context.Context, follower *kvdpb.StandbyFollower
 		return nil
 	}
 	return f.recordGap(ctx, follower, &kvdpb.StandbyGap{After: since.Revision, FromMs: since.At.UnixMilli()})
+}
+
+// beginOverdueGap begins a gap before a revision that arrives late, for example after this process
+// was paused. If the session ended before the next call of judge, the next session would take that
+// arrival as proof that the standby was current.
+func (s *Standby) beginOverdueGap(ctx context.Context, session uint64, b *kvdpb.Standby, arrived time.Time) error {
+	since := s.lastCurrent.Load()
+	if clusterstate.CurrentGap(b.Gaps) != nil || since == nil || arrived.Sub(since.At) <= gapAfter {
+		return nil
+	}
+	gap := &kvdpb.StandbyGap{After: since.Revision, FromMs: since.At.UnixMilli()}
+	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Gap{Gap: gap}}))
+	return refusal(err)
 }
 
 func (f *Follower) recordGap(ctx context.Context, follower *kvdpb.StandbyFollower, g *kvdpb.StandbyGap) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -69,6 +70,8 @@ type Standby struct {
 	// trustedMemory returns the memory budget for imports by the host cluster or its
 	// administrators.
 	trustedMemory func() *memlimit.Share
+	// lastCurrent is the newest sample of the source that the Follower has seen the standby reach.
+	lastCurrent atomic.Pointer[client.LagSample]
 }
 
 // NewStandby returns a Standby.

@@ -217,8 +217,12 @@ func (r *feed) round(ctx context.Context) error {
 // not read the status afterward, which would delay every batch.
 func (s *Standby) advance(ctx context.Context, session uint64, from, to int64) error {
 	step := &kvdpb.StandbyAdvance{From: from, To: to}
-	if s.cfg.Placement.View().Standby().GetFollower() != nil {
-		step.AtMs = time.Now().UnixMilli()
+	if b := s.cfg.Placement.View().Standby(); b.GetFollower() != nil {
+		now := time.Now()
+		step.AtMs = now.UnixMilli()
+		if err := s.beginOverdueGap(ctx, session, b, now); err != nil {
+			return err
+		}
 	}
 	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Advance{Advance: step}}))
 	return refusal(err)

@@ -152,14 +152,24 @@ func (v *View) CompactedBefore(rev int64) int64 {
 
 // SameNews reports whether v and old are equal in all fields that subscribers are notified about.
 // Changes of the revision window or the applied index, for example, do not count. A standby's
-// revision counts once per second, so that it gets a timestamp.
+// revision counts once per second, and whenever it begins or ceases to need a timestamp.
 func (v *View) SameNews(old *View) bool {
 	return old != nil && v.Map == old.Map && v.Auth == old.Auth && v.CompactRevision == old.CompactRevision && v.HistoryFloor() == old.HistoryFloor() &&
 		v.Ownership.Epoch == old.Ownership.Epoch && v.Ownership.Serving == old.Ownership.Serving &&
 		v.Ownership.Released == old.Ownership.Released &&
 		slices.Equal(v.Alarms, old.Alarms) && v.Downgrade == old.Downgrade && slices.Equal(v.limits, old.limits) &&
 		slices.Equal(v.tenants, old.tenants) &&
-		v.OwnsHistory() == old.OwnsHistory() && v.standby.GetArrivedMs()/1000 == old.standby.GetArrivedMs()/1000
+		v.OwnsHistory() == old.OwnsHistory() && v.standby.GetArrivedMs()/1000 == old.standby.GetArrivedMs()/1000 &&
+		v.arrivalUndated() == old.arrivalUndated()
+}
+
+// arrivalUndated reports whether the cluster is a standby whose revision has no timestamp yet.
+func (v *View) arrivalUndated() bool {
+	if v.standby.GetArrivedMs() == 0 {
+		return false
+	}
+	newest, _ := v.Times().Newest()
+	return newest.Revision < v.WindowEnd-1
 }
 
 // View returns the state as a view that shares unchanged parts with old, which may be nil. index is
