@@ -186,14 +186,15 @@ func TestReplicasCanBeAddedPromotedAndRemoved(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, map[uint64]uint64{1: 1, 2: 2, 3: 3, 14: 4}, m.Voters)
 
-	// Remove the old leader. It must learn of its removal, after which its data can be deleted.
+	// Remove the old leader, after which its data can be deleted. Raft does not always tell a
+	// follower of its removal, because the leader sends it nothing once the removal is applied.
 	target := c.other(leader)
 	c.lead(1, target, target.id)
-	// The old leader learns of its removal from the log, so let it catch up as a follower first.
 	c.propose(1, "led by another")
-	c.converged(1, []string{"first", "led by another"}, leader)
 	require.NoError(t, target.host.RemoveReplica(c.ctx(), 1, leader.id, m.ConfigChangeID))
-	eventually(t, "the removed replica knows", func() bool { return leader.saw(ReplicaRemoved, 1) || !leader.host.Running(1) })
+	m, err = target.host.Membership(c.ctx(), 1)
+	require.NoError(t, err)
+	require.NotContains(t, m.Voters, leader.id)
 	require.NoError(t, leader.host.StopReplica(c.ctx(), 1, leader.id))
 	require.NoError(t, leader.host.RemoveReplicaData(c.ctx(), 1, leader.id))
 	require.False(t, leader.host.HasReplica(1, leader.id))
