@@ -104,7 +104,7 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 // revisionAt returns the revision that was current at the given time, like [Catalog.At]. The
 // cluster records the time of a revision up to a second late, so At may return too low a revision
 // right after a base snapshot. For a time within one second after a snapshot, revisionAt therefore
-// returns at least the snapshot's revision.
+// returns at least the snapshot's revision, unless a standby took that snapshot during a gap.
 func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int64, error) {
 	if err := c.checkGaps(at); err != nil {
 		return 0, err
@@ -115,7 +115,7 @@ func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int
 	}
 	revision, err := findRevision(moments, at, c.complete)
 	for _, b := range c.Bases {
-		if !at.Before(b.Time) && at.Sub(b.Time) < time.Second && revision < b.Revision {
+		if !at.Before(b.Time) && at.Sub(b.Time) < time.Second && revision < b.Revision && c.checkGaps(b.Time) == nil {
 			revision, err = b.Revision, nil
 		}
 	}
