@@ -63,7 +63,7 @@ func (r *Replacement) checkRead(ctx context.Context, fenced bool) error {
 	return err
 }
 
-// alarms returns the migration alarms for a request. fenced tells whether the sequencer had one
+// alarms returns the migration alarms for a request. fenced is set if the sequencer had one
 // when it handled the request. If it had none, no message is needed.
 func (r *Replacement) alarms(ctx context.Context, fenced bool) ([]*kvdpb.Alarm, error) {
 	if !fenced && !clusterstate.Fenced(r.Placement.ActiveAlarms()) {
