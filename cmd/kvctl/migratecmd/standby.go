@@ -20,11 +20,12 @@ import (
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/internal/textutil"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const standbyHelp = `A standby is a read-only copy of an etcd or kvd cluster (the source). Its members follow the source
-themselves, and keep its history and a continuous backup. They write nothing to the source.
+themselves, and keep its history and a continuous backup. They change no data at the source.
 
 Start a new cluster with kvd --standby-of, or turn an empty cluster or tenant into a standby with
 kvctl standby start. To replace the source with the standby, run kvctl migrate switch.`
@@ -137,8 +138,7 @@ func runStandbyStatus(cmd *cobra.Command, global *command.GlobalFlags) error {
 }
 
 func isCurrent(r *kvdpb.StandbyReport) bool {
-	n := len(r.Gaps)
-	return r.LagMs >= 0 && r.Error == "" && (n == 0 || r.Gaps[n-1].UntilMs != 0)
+	return r.LagMs >= 0 && r.Error == "" && clusterstate.CurrentGap(r.Gaps) == nil
 }
 
 func showStandby(out io.Writer, s *kvdpb.StatusResponse) error {
