@@ -17,8 +17,8 @@ import (
 
 const (
 	// A stream receives up to readAheadParts messages with readAheadBytes in total while its
-	// previous batch is written.
-	readAheadParts = 64
+	// previous batch is written. etcd sends one message per revision.
+	readAheadParts = 1024
 	readAheadBytes = 4 << 20
 	// tenantCopies is how often a tenant is charged for a batch. As for any other write, the batch
 	// is also in the Raft log or in the send queue to a peer.

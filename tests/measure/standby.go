@@ -10,6 +10,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -27,9 +28,6 @@ type standbyRun struct {
 	rounds                 int
 	phase                  time.Duration
 }
-
-// cpuNoise is how much the source's CPU time may differ between equal runs.
-const cpuNoise = 1.05
 
 // standby measures a standby's lag at etcd's peak write rate, the CPU time that it costs etcd
 // compared with one watcher of all keys, and the CPU use of many idle standbys.
@@ -116,7 +114,8 @@ func (r *standbyRun) lag(ctx context.Context) error {
 	})
 }
 
-// sourceCPU alternates between a watcher and a standby, each with a new etcd and the same puts.
+// sourceCPU sends the same puts to an etcd with a watcher and to one with a standby. Both run at
+// the same time, because busy neighbors inflate a process's CPU time.
 func (r *standbyRun) sourceCPU(ctx context.Context) error {
 	var watched, followed time.Duration
 	write := func(source testbed, total *time.Duration) error {
@@ -131,17 +130,28 @@ func (r *standbyRun) sourceCPU(ctx context.Context) error {
 		*total += after - before
 		return errors.Join(err, errWrite, errAfter)
 	}
+	compare := func(withWatcher, withStandby testbed) error {
+		watcher, err := withWatcher.Client() // on the writers' connection, events would share their packets
+		if err != nil {
+			return err
+		}
+		defer watcher.Close()
+		events := watcher.Watch(ctx, "", clientv3.WithPrefix())
+		go func() {
+			for range events { // ends when the client is closed
+			}
+		}()
+		return r.withStandby(ctx, withStandby, func(testbed) error {
+			var both errgroup.Group
+			both.Go(func() error { return write(withWatcher, &watched) })
+			both.Go(func() error { return write(withStandby, &followed) })
+			return both.Wait()
+		})
+	}
 	for range r.rounds {
-		err := errors.Join(withCluster(ctx, r.etcd, nil, func(source testbed) error {
-			events := source.cli.Watch(ctx, "", clientv3.WithPrefix())
-			go func() {
-				for range events { // ends when the client is closed
-				}
-			}()
-			return write(source, &watched)
-		}), withCluster(ctx, r.etcd, nil, func(source testbed) error {
-			return r.withStandby(ctx, source, func(testbed) error { return write(source, &followed) })
-		}))
+		err := withCluster(ctx, r.etcd, nil, func(first testbed) error {
+			return withCluster(ctx, r.etcd, nil, func(second testbed) error { return compare(first, second) })
+		})
 		if err != nil {
 			return err
 		}
@@ -149,7 +159,7 @@ func (r *standbyRun) sourceCPU(ctx context.Context) error {
 	header("puts per second", "etcd's CPU time with one watcher", "with a standby", "ratio")
 	ratio := followed.Seconds() / watched.Seconds()
 	row(r.rate, watched, followed, fmt.Sprintf("%.2f×", ratio))
-	return check(ratio <= cpuNoise, "a standby costs etcd no more CPU time than a watcher, within the noise of %.2f×", cpuNoise)
+	return check(ratio <= 1, "a standby costs etcd no more CPU time than a watcher")
 }
 
 // idleStandbys lets many tenants follow one idle etcd.

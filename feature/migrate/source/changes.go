@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -83,7 +82,7 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 		switch {
 		case errors.As(err, &callers):
 			return callers.err
-		case errors.Is(err, errCaughtUp):
+		case errors.Is(err, errReopen):
 			f.fragments = false
 			continue
 		case CodeOf(err) == codes.ResourceExhausted && !f.fragments:
@@ -119,10 +118,6 @@ type following struct {
 	fragments bool
 }
 
-// errCaughtUp ends a watch stream that has fragmentation enabled, once the stream has caught up
-// with the source. Fragmentation is slow, so Follow then reopens the stream without it.
-var errCaughtUp = errors.New("all is caught up")
-
 // callersError wraps an error of the caller's function, which is never retried.
 type callersError struct{ err error }
 
@@ -146,12 +141,11 @@ func (f *following) watch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{
-		CreateRequest: &etcdserverpb.WatchCreateRequest{
-			Key: f.key, RangeEnd: f.end, StartRevision: f.place.reached + 1, Fragment: f.fragments, ProgressNotify: true,
-		},
-	}}); err != nil {
-		return streamError(stream, err)
+	open, err := openWatches(stream, &etcdserverpb.WatchCreateRequest{
+		Key: f.key, RangeEnd: f.end, StartRevision: f.place.reached + 1, Fragment: f.fragments, ProgressNotify: true,
+	})
+	if err != nil {
+		return err
 	}
 	var heard pulse
 	heard.beat()
@@ -159,9 +153,9 @@ func (f *following) watch(ctx context.Context) error {
 	defer asking.Wait()
 	defer cancel(nil)
 	f.told.Store(f.place.reached)
-	asking.Go(func() { f.keepRequestingProgress(ctx, cancel, stream, &heard, patient) })
+	asking.Go(func() { f.keepRequestingProgress(ctx, cancel, open, &heard, patient) })
 	for {
-		resp, err := stream.Recv()
+		resp, err := open.next(f.place.reached)
 		if err != nil {
 			if cause := context.Cause(ctx); errors.Is(cause, errSilent) {
 				return cause
@@ -186,20 +180,7 @@ func (f *following) watch(ctx context.Context) error {
 		}
 		heard.beat()
 		if f.fragments && batch.Reached >= batch.Current {
-			return errCaughtUp
-		}
-	}
-}
-
-// streamError returns the real error that ended a watch stream. gRPC's Send reports only io.EOF, so
-// the real error must be read with Recv.
-func streamError(stream etcdserverpb.Watch_WatchClient, err error) error {
-	if !errors.Is(err, io.EOF) {
-		return err
-	}
-	for {
-		if _, err := stream.Recv(); err != nil {
-			return err
+			return errReopen
 		}
 	}
 }
@@ -225,9 +206,7 @@ func (p *pulse) silent() time.Duration {
 
 // keepRequestingProgress requests progress notifications while the watch stream is idle. It cancels
 // the stream if the source sends nothing for longer than the given timeout.
-func (f *following) keepRequestingProgress(
-	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
-) {
+func (f *following) keepRequestingProgress(ctx context.Context, cancel context.CancelCauseFunc, open *watches, heard *pulse, patient time.Duration) {
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
 	for range timeutil.EveryAfter(ctx, cmp.Or(f.cfg.ProgressInterval, progressInterval)) {
 		switch silent := heard.silent(); {
@@ -244,7 +223,7 @@ func (f *following) keepRequestingProgress(
 			}
 			heard.beat()
 		case silent < progressInterval/2:
-		case stream.Send(ask) != nil:
+		case open.send(ask) != nil:
 			return // the receiving goroutine gets the error
 		}
 	}

@@ -20,8 +20,9 @@
 //   - Failed requests are retried until the context ends. Only permanent failures are returned: a
 //     missing permission, a different cluster behind the endpoints (OtherClusterError), or history
 //     that the source has compacted (CompactedError), after which the copy must restart at State.
-//   - Memory is bounded by one page of keys or one watch message. A slow consumer of Follow slows
-//     down the stream, and the source keeps the history on its disk in the meantime.
+//   - Memory is bounded by one page of keys, or by one watch message and 64 MiB that were read
+//     ahead. A slow consumer of Follow slows down the stream, and the source keeps the history on
+//     its disk in the meantime.
 //
 // The other migration tools also use this package's retries (retry.go), and its handling of
 // encoded gRPC messages (verbatim.go).

@@ -230,10 +230,8 @@ func (s *Source) compacted(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := stream.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{
-		CreateRequest: &etcdserverpb.WatchCreateRequest{Key: s.key, StartRevision: 1},
-	}}); err != nil {
-		return 0, streamError(stream, err)
+	if _, err := openWatches(stream, &etcdserverpb.WatchCreateRequest{Key: s.key, StartRevision: 1}); err != nil {
+		return 0, err
 	}
 	for {
 		resp, err := stream.Recv()
