@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/feature/migrate/source"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
 // writer sends puts, transactions and deletes in the background until stop is called. stop returns
@@ -105,6 +107,35 @@ func follow(ctx context.Context, src *source.Source, after int64) *follower {
 		})
 	}()
 	return f
+}
+
+// A backlog of several thousand revisions makes Follow use several watches.
+func TestSourceReaderCatchesUpWithABacklog(t *testing.T) {
+	t.Parallel()
+	for name, binary := range map[string]string{"etcd": binaries.etcd, "kvd": binaries.kvd} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+			defer cancel()
+			client := connect(t, start(ctx, t, cluster.Options{Binary: binary, Members: 1}).Endpoints()...)
+			require.NoError(t, load.Each(ctx, 5500, 100, func(ctx context.Context, i int) error {
+				_, err := client.Put(ctx, fmt.Sprint("key/", i%300), "v")
+				return err
+			}))
+			f := follow(ctx, source.Open(source.Config{Client: client}), 1)
+			awaitNewPut := func() int64 {
+				revision := must(client.Put(ctx, "last", "v")).Header.Revision
+				require.Eventually(t, func() bool { return f.reached.Load() >= revision }, time.Minute, 10*time.Millisecond)
+				return revision
+			}
+			awaitNewPut()
+			want := events(ctx, t, client, 2, awaitNewPut())
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			require.True(t, slices.EqualFunc(want, f.events, func(a, b *mvccpb.Event) bool { return proto.Equal(a, b) }),
+				"got %d events, want %d", len(f.events), len(want))
+		})
+	}
 }
 
 // A Source reads a cluster under write load while a member is killed and links fail. Its results
