@@ -28,6 +28,8 @@ import (
 type RestoreConfig struct {
 	// File is the snapshot, written by kvd or etcd.
 	File string
+	// Base, if set, is the database that File is an extract of; see etcdfile.OpenExtract.
+	Base string
 	Name string
 	// DataDir must not exist, or be empty; WALDir, if given, must not exist.
 	DataDir, WALDir string
@@ -85,7 +87,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	r, err := etcdfile.Open(cfg.File)
+	r, err := cfg.open()
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +128,7 @@ func RestoreTenantMember(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.T
 // RestoreInPlace is like Restore, but for a cluster that keeps the IDs of the etcd cluster that it
 // replaces. init has the cluster's ID, members and level, and RestoreInPlace adds the rest. The
 // caller locks the data directory, and writes its identity file afterward. RestoreInPlace uses the
-// fields File, DataDir, WALDir, SkipHashCheck and Logger of cfg.
+// fields File, Base, DataDir, WALDir, SkipHashCheck and Logger of cfg.
 //
 // Clients wait for this restore, so it writes each row once and leaves the storage engine's
 // compactions to the member. The rows then need at most Preflight.StoreBytes of disk space, and
@@ -142,7 +144,7 @@ func RestoreInPlace(ctx context.Context, cfg RestoreConfig, init *kvdpb.Placemen
 // restoreMember fills the existing data directory of one member. bootstrap returns the new
 // cluster's members and shards.
 func (c *RestoreConfig) restoreMember(ctx context.Context, member uint64, bootstrap func(*survey) (*clusterstate.Cluster, error)) (*Restored, error) {
-	r, err := etcdfile.Open(c.File)
+	r, err := c.open()
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +164,13 @@ func (c *RestoreConfig) restoreMember(ctx context.Context, member uint64, bootst
 		return nil, err
 	}
 	return s.restored(cluster, member), nil
+}
+
+func (c *RestoreConfig) open() (*etcdfile.Reader, error) {
+	if c.Base != "" {
+		return etcdfile.OpenExtract(c.File, c.Base)
+	}
+	return etcdfile.Open(c.File)
 }
 
 // survey validates the file and determines the new cluster's revision and shard boundaries.

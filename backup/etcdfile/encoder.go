@@ -57,17 +57,22 @@ func (e *encoder) finish(c *Contents) (layout, error) {
 				return layout{}, err
 			}
 		}
-		page, err := t.finish()
-		if err != nil {
-			return layout{}, err
-		}
-		header := bucketHeader(page)
-		if err := root.add(element{keyLen: len(name), valueLen: len(header), flags: flagBucket}, []byte(name), header); err != nil {
+		if err := root.putBucket(name, t); err != nil {
 			return layout{}, err
 		}
 	}
 	page, err := root.finish()
 	return layout{root: page, pages: e.pages.next}, err
+}
+
+// putBucket finishes a bucket's tree, and adds the bucket to the root bucket t.
+func (t *tree) putBucket(name string, bucket *tree) error {
+	page, err := bucket.finish()
+	if err != nil {
+		return err
+	}
+	header := bucketHeader(page)
+	return t.add(element{keyLen: len(name), valueLen: len(header), flags: flagBucket}, []byte(name), header)
 }
 
 // bucketHeader encodes a bucket's root page and its sequence number, which etcd does not use.

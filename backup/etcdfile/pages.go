@@ -159,8 +159,10 @@ func (p *pages) read(id uint64, buffer []byte) (page, error) {
 	if id < 2 || id >= p.count {
 		return page{}, corruptf("page %d of %d", id, p.count)
 	}
-	head := slices.Grow(buffer[:0], int(p.pageSize))[:p.pageSize]
+	// Neighboring pages tend to have the same size, so one read usually includes the overflow.
 	at := int64(id) * p.pageSize
+	guess := min(max(int64(len(buffer)), p.pageSize), p.size-at)
+	head := slices.Grow(buffer[:0], int(guess))[:guess]
 	if _, err := p.r.ReadAt(head, at); err != nil {
 		return page{}, fmt.Errorf("read snapshot file: page %d: %w", id, err)
 	}
@@ -181,8 +183,8 @@ func (p *pages) read(id uint64, buffer []byte) (page, error) {
 	if size > maxPageBytes {
 		return page{}, corruptf("page %d has %d bytes", id, size)
 	}
-	b := slices.Grow(head, int(size)-len(head))[:size]
-	if _, err := p.r.ReadAt(b[len(head):], at+p.pageSize); err != nil {
+	b := slices.Grow(head, int(max(size-guess, 0)))[:size]
+	if _, err := p.r.ReadAt(b[min(guess, size):], at+guess); err != nil {
 		return page{}, fmt.Errorf("read snapshot file: page %d: %w", id, err)
 	}
 	return parsePage(b, id)

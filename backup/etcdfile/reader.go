@@ -26,6 +26,8 @@ type Reader struct {
 	sum     []byte
 	pages   *pages
 	buckets []namedBucket
+	// base is set by OpenExtract.
+	base *Reader
 }
 
 // namedBucket is a bucket's name and the value of its entry in the root bucket.
@@ -92,10 +94,18 @@ func (r *Reader) open() error {
 }
 
 // Close closes the file.
-func (r *Reader) Close() error { return r.f.Close() }
+func (r *Reader) Close() error {
+	if r.base != nil {
+		return errors.Join(r.base.Close(), r.f.Close())
+	}
+	return r.f.Close()
+}
 
-// Size returns the size of the file in bytes, including the checksum.
+// Size returns the size of the file in bytes, including the checksum or an extract's base.
 func (r *Reader) Size() int64 {
+	if r.base != nil {
+		return r.size + r.base.Size()
+	}
 	if r.summed {
 		return r.size + sha256.Size
 	}
@@ -185,19 +195,31 @@ func (r *Reader) has(name string) bool {
 // create revision at or below that. A deletion has a key. A row without a key only marks a
 // revision. The bytes are valid only during the call.
 func (r *Reader) Rows(ctx context.Context, fn func(Revision, *KeyValue) error) error {
+	var inBase int64
+	if r.base != nil {
+		err := r.base.Rows(ctx, func(rev Revision, kv *KeyValue) error {
+			inBase = rev.Main
+			return fn(rev, kv)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	var kv KeyValue
 	return r.bucket(ctx, BucketKey, func(key, value []byte) error {
 		rev, err := ParseRevision(key)
 		if err != nil {
 			return err
 		}
-		kv, err := ParseKeyValue(value)
-		if err != nil {
+		if kv, err = ParseKeyValue(value); err != nil {
 			return fmt.Errorf("revision %d/%d: %w", rev.Main, rev.Sub, err)
 		}
 		bare := len(kv.Key) == 0 && (rev.Tombstone || len(value) == 0)
 		switch {
 		case rev.Main < 1:
 			return corruptf("revision %d", rev.Main)
+		case rev.Main <= inBase:
+			return nil
 		case bare || (rev.Tombstone && len(kv.Key) > 0):
 		case len(kv.Key) == 0:
 			return corruptf("revision %d/%d puts no key", rev.Main, rev.Sub)

@@ -277,7 +277,7 @@ func (c *conversion) replay(ctx context.Context, plan *plan.Plan) (err error) {
 		return err
 	}
 	c.trial, c.intact = nil, true
-	plan.SHA256, plan.Size = done.SHA256, done.Size
+	plan.SHA256, plan.Size, plan.Base = done.SHA256, done.Size, done.Base
 	return c.dir.StorePlan(plan)
 }
 
@@ -314,9 +314,11 @@ func (c *conversion) build(ctx context.Context, plan *plan.Plan) error {
 		init.Members = append(init.Members,
 			&kvdpb.Member{Id: m.ID, Name: m.Name, PeerUrls: m.PeerURLs, Replica: uint64(i) + 1, Votes: i < clusterstate.MaxVoters})
 	}
-	restored, err := backup.RestoreInPlace(ctx, backup.RestoreConfig{
-		File: c.dir.Snapshot(), SkipHashCheck: c.intact || plan.SHA256 == nil, DataDir: c.cfg.DataDir, WALDir: c.walDir, Logger: c.log,
-	}, init, c.info.MemberID)
+	from := backup.RestoreConfig{File: c.dir.Snapshot(), SkipHashCheck: c.intact, DataDir: c.cfg.DataDir, WALDir: c.walDir, Logger: c.log}
+	if plan.Base != "" {
+		from.Base, from.SkipHashCheck = c.paths().Database(plan.Base), true
+	}
+	restored, err := backup.RestoreInPlace(ctx, from, init, c.info.MemberID)
 	if err != nil {
 		return fmt.Errorf("build the store: %w; once the cause is resolved, start kvd again to resume the conversion", err)
 	}

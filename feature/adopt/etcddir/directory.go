@@ -216,11 +216,14 @@ type Paths struct {
 
 func (p Paths) wal() string      { return cmp.Or(p.WAL, filepath.Join(p.Member, "wal")) }
 func (p Paths) snap() string     { return filepath.Join(p.Member, "snap") }
-func (p Paths) database() string { return filepath.Join(p.snap(), "db") }
+func (p Paths) database() string { return p.Database("db") }
+
+// Database returns the path of the database file with the given name.
+func (p Paths) Database(name string) string { return filepath.Join(p.snap(), name) }
 
 // receivedDatabase is where a member stores the leader's database at a log index.
 func (p Paths) receivedDatabase(index uint64) string {
-	return filepath.Join(p.snap(), fmt.Sprintf("%016x.snap.db", index))
+	return p.Database(fmt.Sprintf("%016x.snap.db", index))
 }
 
 // numberedFile is a file whose name consists of two numbers. For a WAL file, they are its sequence

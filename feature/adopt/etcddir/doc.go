@@ -17,6 +17,7 @@
 //     those records and start.
 //   - No content of the files makes the calling process panic. etcd's storage packages trust their
 //     input, so they run in a child process (package applier), on a copy of the validated database.
+//     If no other member needs that copy, it has only the rows in the log's [Scope].
 //   - [Inspect] applies the checks of the restore that builds kvd's stores, and estimates their
 //     size. So a directory without obstacles can be built.
 package etcddir

@@ -31,16 +31,20 @@ func Verify(ctx context.Context, p Paths) error {
 	return err
 }
 
-func (d *directory) newPreflight() *preflight {
-	p := &preflight{scope: NewScope()}
+func (d *directory) pendingScope() *Scope {
+	scope := NewScope()
 	for _, e := range d.pending {
 		var r pb.InternalRaftRequest
 		if e.request != nil && proto.Unmarshal(e.request, &r) == nil { // followCluster reports an error
-			p.scope.Add(&r)
+			scope.Add(&r)
 		}
 	}
-	p.growth = p.scope.putBytes
-	return p
+	return scope
+}
+
+func (d *directory) newPreflight() *preflight {
+	scope := d.pendingScope()
+	return &preflight{scope: scope, growth: scope.putBytes}
 }
 
 func (p *preflight) row(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {

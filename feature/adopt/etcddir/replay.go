@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/diskutil"
 )
 
@@ -25,10 +26,12 @@ type Progress struct {
 
 // Replayed describes the file that Replay wrote.
 type Replayed struct {
-	// SHA256 and Size cover the whole file, including the checksum at its end. If the cluster has
-	// no other voter that fetches the file, the file has no checksum and SHA256 is nil.
+	// SHA256 and Size cover the whole file, including the checksum at its end.
 	SHA256 []byte
 	Size   int64
+	// Base is set instead if the cluster has no other voter that fetches the file. The file is then
+	// only an extract of the database with that name; see etcdfile.OpenExtract.
+	Base string
 }
 
 // chunkBytes is how much is copied between two reports of progress.
@@ -60,7 +63,11 @@ func Replay(ctx context.Context, p Paths, file string, progress func(Progress)) 
 	if err != nil {
 		return nil, err
 	}
-	result, err := d.replay(ctx, f, progress)
+	replay := d.replayOnCopy
+	if len(d.voters) == 1 {
+		replay = d.replayOnExtract
+	}
+	result, err := replay(ctx, f, progress)
 	if err = errors.Join(err, f.Close()); err == nil {
 		err = os.Rename(temporary, file)
 	}
@@ -70,7 +77,29 @@ func Replay(ctx context.Context, p Paths, file string, progress func(Progress)) 
 	return result, diskutil.SyncDir(filepath.Dir(file))
 }
 
-func (d *directory) replay(ctx context.Context, f *os.File, progress func(Progress)) (*Replayed, error) {
+func (d *directory) hasPendingRequests() bool {
+	return slices.ContainsFunc(d.pending, func(e entry) bool { return e.request != nil })
+}
+
+// replayOnExtract copies only the rows that the pending requests need.
+func (d *directory) replayOnExtract(ctx context.Context, f *os.File, progress func(Progress)) (*Replayed, error) {
+	source, err := etcdfile.Open(d.db.path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = source.Close() }() // ignore the error: the file was only read
+	if !d.hasPendingRequests() {
+		err = source.Extract(ctx, f, nil)
+	} else if err = source.Extract(ctx, f, d.pendingScope().Includes); err == nil {
+		err = runChild(ctx, f.Name(), d.pending, progress)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &Replayed{Base: filepath.Base(d.db.path)}, f.Sync()
+}
+
+func (d *directory) replayOnCopy(ctx context.Context, f *os.File, progress func(Progress)) (*Replayed, error) {
 	source, err := os.Open(d.db.path)
 	if err != nil {
 		return nil, err
@@ -84,7 +113,7 @@ func (d *directory) replay(ctx context.Context, f *os.File, progress func(Progre
 		syncing.TryGo(f.Sync)
 		progress(p)
 	})
-	if err == nil && slices.ContainsFunc(d.pending, func(e entry) bool { return e.request != nil }) {
+	if err == nil && d.hasPendingRequests() {
 		err = runChild(ctx, f.Name(), d.pending, progress)
 	}
 	if err != nil {
@@ -94,9 +123,6 @@ func (d *directory) replay(ctx context.Context, f *os.File, progress func(Progre
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return nil, err
-	}
-	if len(d.voters) == 1 {
-		return &Replayed{Size: size}, errors.Join(syncing.Wait(), f.Sync())
 	}
 	hash := sha256.New()
 	if err := copyAll(ctx, hash, io.NewSectionReader(f, 0, size), Progress{Step: "computing the checksum", Total: size}, progress); err != nil {

@@ -1,6 +1,7 @@
 package etcddir_test
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -37,6 +38,30 @@ func (f *fixture) flush() (rows []string, leases []etcdfile.Lease) {
 	f.database("db", f.next-1)
 	r, err := etcdfile.Open(f.path("snap/db"))
 	require.NoError(f, err)
+	return f.read(r)
+}
+
+// replayAlone is like flush for a cluster without other members, but leaves the log unapplied.
+func (f *fixture) replayAlone() (rows []string, leases []etcdfile.Lease) {
+	db, err := bbolt.Open(f.path("snap/db"), 0o600, &bbolt.Options{NoSync: true})
+	require.NoError(f, err)
+	require.NoError(f, db.Update(func(tx *bbolt.Tx) error {
+		members := tx.Bucket([]byte("members"))
+		return errors.Join(members.Delete([]byte("2")), members.Delete([]byte("3")))
+	}))
+	require.NoError(f, db.Close())
+	file := filepath.Join(f.TempDir(), "extract")
+	done, err := etcddir.Replay(f.Context(), f.Paths, file, nil)
+	require.NoError(f, err)
+	f.store("members", []byte("2"), f.member(2, false))
+	f.store("members", []byte("3"), f.member(3, false))
+	r, err := etcdfile.OpenExtract(file, f.Database(done.Base))
+	require.NoError(f, err)
+	return f.read(r)
+}
+
+// read returns the rows and leases of a reader, and closes it.
+func (f *fixture) read(r *etcdfile.Reader) (rows []string, leases []etcdfile.Lease) {
 	defer r.Close()
 	require.NoError(f, r.Rows(f.Context(), func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		rows = append(rows, fmt.Sprint(rev, *kv))
@@ -107,6 +132,19 @@ func TestReplayInSmallStepsEqualsOneReplay(t *testing.T) {
 	require.Greater(t, len(wantRows), 100)
 	require.Equal(t, wantRows, rows)
 	require.Equal(t, wantLeases, leases)
+}
+
+func TestReplayOnAnExtractEqualsReplayOnACopy(t *testing.T) {
+	random, f := rand.New(rand.NewPCG(3, 4)), newFixture(t)
+	for step := range 24 {
+		for range step % 4 * random.IntN(8) {
+			f.request(randomRequest(random))
+		}
+		rows, leases := f.replayAlone()
+		wantRows, wantLeases := f.flush()
+		require.Equal(t, wantRows, rows, "step %d", step)
+		require.Equal(t, wantLeases, leases, "step %d", step)
+	}
 }
 
 func TestContentThatCannotBeBuiltIsAnObstacle(t *testing.T) {

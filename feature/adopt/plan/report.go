@@ -74,6 +74,9 @@ type Plan struct {
 	Fences map[uint64]uint64 `json:"fences"`
 	SHA256 []byte            `json:"sha256"`
 	Size   int64             `json:"size"`
+	// Base is set if the file is only an extract of the source's database with that name. The
+	// source is then the only member, and the file has no checksum.
+	Base string `json:"base,omitempty"`
 }
 
 // ID identifies the plan, and becomes the cluster's incarnation ID. It is 0 only for a nil plan.
