@@ -192,7 +192,7 @@ function Details({ backup }: { backup: Backup }) {
         ['Restorable', newest
           ? <ul>{report.windows?.map(one => <li key={one.from_revision}>{period(one)}</li>)}</ul>
           : writer && contentKnown(report) ? 'Nothing yet: the first snapshot is not stored.' : 'Unknown until a member has read the storage.'],
-        ['Newest gap', report.gap_from && `Revisions ${count(report.gap_from)} to ${count(report.gap_to)} cannot be restored.`],
+        ['Newest gap', report.gap_from && `The changes of revisions ${count(report.gap_from)} to ${count(report.gap_to)} cannot be restored.`],
         ['Target', <><code class="line">{target}</code>{report.included && 'Part of the host cluster’s backup'}</>],
         ['Retention', report.keep_days && many(report.keep_days, 'day')],
         ['Encrypted', writer && (report.keys ? `for ${many(report.keys, 'public key')}` : 'no')],
