@@ -481,6 +481,9 @@ func (j *problemFinder) quotaSetting() (name, raise string) {
 // destroys history, only if that can help.
 func (j *problemFinder) quotaAdvice(member uint64) (advice, command string) {
 	_, raiseQuota := j.quotaSetting()
+	if j.s.StandbyFor != "" {
+		return "a standby needs space for all that its source stores: " + raiseQuota + ", and then run", j.to.Command("alarm disarm")
+	}
 	advice = "compact the history, then disarm the alarm; if that frees too little, delete keys first or " +
 		raiseQuota + ". To compact, run"
 	command = j.to.Command("compaction --physical %d", j.k.revision) + " && " + j.to.Command("alarm disarm")

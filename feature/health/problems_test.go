@@ -282,6 +282,16 @@ func TestFailingRoutesAreNoProblemOfTheirOwnWithoutALeader(t *testing.T) {
 	}
 }
 
+func TestFullStandbyIsNotAdvisedToCompactOrDelete(t *testing.T) {
+	s := well()
+	s.StandbyFor, s.Alarms = "http://etcd:2379", []*kvdpb.Alarm{{Member: 2, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_QUOTA}}
+	problems := findProblems(s, &census{revision: 99}, name)
+	require.Len(t, problems, 1)
+	require.Equal(t, "kvctl alarm disarm", problems[0].Command)
+	require.Contains(t, problems[0].Advice, "raise the quota")
+	require.NotRegexp(t, "compact|delete", problems[0].Advice)
+}
+
 func TestQuotaAlarmAdvisesCompactionOnlyIfItFreesSpace(t *testing.T) {
 	const quota, compact = 1000, "kvctl compaction --physical 99 && kvctl alarm disarm"
 	for _, row := range []struct {
