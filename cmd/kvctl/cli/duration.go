@@ -72,11 +72,15 @@ func InUnits(text string, unit time.Duration) (string, error) {
 // AcceptDurations makes every flag of a command tree that takes a duration, or a number of seconds
 // or days, accept the durations that relative times do.
 func AcceptDurations(cmd *cobra.Command) {
-	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
-		if kind := flag.Value.Type(); kind == "duration" || kind == "int" && UnitOf(flag.Name) != 0 {
+	wrap := func(flag *pflag.Flag) {
+		_, wrapped := flag.Value.(durationValue)
+		if kind := flag.Value.Type(); !wrapped && (kind == "duration" || kind == "int" && UnitOf(flag.Name) != 0) {
 			flag.Value = durationValue{flag.Value, UnitOf(flag.Name)}
 		}
-	})
+	}
+	// LocalFlags would copy the global flags into every command, which slows down each start.
+	cmd.PersistentFlags().VisitAll(wrap)
+	cmd.Flags().VisitAll(wrap)
 	for _, child := range cmd.Commands() {
 		AcceptDurations(child)
 	}
