@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -140,6 +141,9 @@ func (c collector) collectMethods(ch chan<- prometheus.Metric) {
 		kv[m] = true
 	}
 	for _, m := range c.s.stats.all {
+		if m.begun.Load() == 0 && strings.HasPrefix(m.service, "kvdpb.") {
+			continue // kvd's unused methods would make up half of all series
+		}
 		count := func(d *prometheus.Desc, n uint64, labels ...string) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), append([]string{m.kind, m.service, m.name}, labels...)...)
 		}
@@ -152,8 +156,7 @@ func (c collector) collectMethods(ch chan<- prometheus.Metric) {
 		count(startedDesc, m.begun.Load())
 		count(receivedDesc, received)
 		count(sentDesc, sent)
-		// As in etcd, every series exists from the start, so that alerts see the first error as an
-		// increase.
+		// As in etcd, every code has a series, so that alerts see the first error as an increase.
 		for code := range numCodes {
 			count(handledDesc, m.ended[code].Load(), codes.Code(code).String())
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -40,6 +41,23 @@ func hasNonZeroSeries(f *dto.MetricFamily) bool {
 	return slices.ContainsFunc(f.GetMetric(), func(m *dto.Metric) bool {
 		return m.GetCounter().GetValue()+m.GetGauge().GetValue()+float64(m.GetHistogram().GetSampleCount()) > 0
 	})
+}
+
+func TestOwnMethodsHaveSeriesOnlyOnceCalled(t *testing.T) {
+	c := testcluster.Start(t, cluster.Options{Members: 1})
+	ctx := testcluster.Context(t)
+	exported := func(service string) bool {
+		families, err := c.Members[0].Metrics(ctx)
+		require.NoError(t, err)
+		return slices.ContainsFunc(families["grpc_server_handled_total"].GetMetric(), func(m *dto.Metric) bool {
+			return slices.ContainsFunc(m.Label, func(l *dto.LabelPair) bool { return l.GetValue() == service })
+		})
+	}
+	require.True(t, exported("v3electionpb.Election"))
+	require.False(t, exported("kvdpb.StandbyAdmin"))
+	_, err := kvdpb.NewStandbyAdminClient(testcluster.Client(t, c).ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+	require.NoError(t, err)
+	require.True(t, exported("kvdpb.StandbyAdmin"))
 }
 
 // TestMetricsOfEtcdDashboardAreExported checks that kvd exports every metric that etcd's dashboard
