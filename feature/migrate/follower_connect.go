@@ -21,13 +21,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const (
-	// connectTimeout limits connecting and logging in to a source.
-	connectTimeout = 10 * time.Second
-	// sourceWindow is the largest flow-control window that gRPC would choose by itself. To choose
-	// one, it would make the source answer a ping for almost every revision.
-	sourceWindow = 16 << 20
-)
+// connectTimeout limits connecting and logging in to a source.
+const connectTimeout = 10 * time.Second
 
 // connection is a client of a standby's source.
 type connection struct {
@@ -63,7 +58,6 @@ func (f *Follower) clientConfig(s *kvdpb.StandbySource) (cfg clientv3.Config, ce
 	cfg = clientv3.Config{
 		Endpoints: c.Endpoints, Username: c.User, Logger: zap.NewNop(),
 		DialTimeout: connectTimeout, DialKeepAliveTime: connectTimeout, DialKeepAliveTimeout: connectTimeout,
-		DialOptions: []grpc.DialOption{grpc.WithStaticStreamWindowSize(sourceWindow), grpc.WithStaticConnWindowSize(sourceWindow)},
 	}
 	if c.PasswordFile != "" {
 		cfg.Password, err = passwords.ReadFile(c.PasswordFile)

@@ -46,6 +46,14 @@ type Batch struct {
 	Connected bool
 }
 
+// skipsAfter reports whether the batch leaves out the revision that follows reached.
+func (b *Batch) skipsAfter(reached int64) bool {
+	if len(b.Revisions) == 0 {
+		return b.Reached > reached
+	}
+	return b.Revisions[0].Number > reached+1
+}
+
 const (
 	// partBytes is how much of one revision is buffered before it is delivered in parts.
 	partBytes = 8 << 20
@@ -74,6 +82,7 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 	defer learning.Wait()
 	defer cancel()
 	f := &following{Source: s, place: assembler{reached: after, limit: partBytes}, fn: fn}
+	f.consecutive = string(s.key) == "\x00" && string(s.end) == "\x00"
 	learning.Go(func() { f.learnVersions(ctx) })
 	for delay := Backoff(); ; {
 		before := f.place.reached
@@ -116,6 +125,9 @@ type following struct {
 	// a delete of very many keys. The field is therefore set only after a response was too large,
 	// and cleared once the stream has caught up.
 	fragments bool
+	// consecutive is set as long as every revision seems to have an event, as with all keys of an
+	// etcd. A missing revision then shows that a proxy has lost events.
+	consecutive bool
 }
 
 // callersError wraps an error of the caller's function, which is never retried.
@@ -147,22 +159,20 @@ func (f *following) watch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var heard pulse
-	heard.beat()
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	defer cancel(nil)
 	f.told.Store(f.place.reached)
-	asking.Go(func() { f.keepRequestingProgress(ctx, cancel, open, &heard, patient) })
-	for {
-		resp, err := open.next(f.place.reached)
+	asking.Go(func() { f.keepRequestingProgress(ctx, cancel, open, patient) })
+	for start := f.place.reached; ; {
+		before := f.place
+		resp, err := open.next(before.reached)
 		if err != nil {
 			if cause := context.Cause(ctx); errors.Is(cause, errSilent) {
 				return cause
 			}
 			return err
 		}
-		heard.beat()
 		if err := f.same(resp.Header); err != nil {
 			return err
 		}
@@ -170,15 +180,28 @@ func (f *following) watch(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		f.told.Store(f.place.reached)
 		if batch == nil {
 			continue
 		}
-		heard.hold()
+		if f.consecutive && batch.skipsAfter(before.reached) {
+			if before.reached > start { // only a new watch shows whether the revisions exist
+				f.place = before
+				return errReopen
+			}
+			f.consecutive = false
+		}
+		if f.consecutive {
+			if err := open.spread(resp); err != nil {
+				f.place = before
+				return err
+			}
+		}
+		f.told.Store(f.place.reached)
+		open.heard.hold()
 		if err := f.fn(ctx, batch); err != nil {
 			return &callersError{err}
 		}
-		heard.beat()
+		open.heard.beat()
 		if f.fragments && batch.Reached >= batch.Current {
 			return errReopen
 		}
@@ -206,7 +229,8 @@ func (p *pulse) silent() time.Duration {
 
 // keepRequestingProgress requests progress notifications while the watch stream is idle. It cancels
 // the stream if the source sends nothing for longer than the given timeout.
-func (f *following) keepRequestingProgress(ctx context.Context, cancel context.CancelCauseFunc, open *watches, heard *pulse, patient time.Duration) {
+func (f *following) keepRequestingProgress(ctx context.Context, cancel context.CancelCauseFunc, open *watches, patient time.Duration) {
+	heard := &open.heard
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
 	for range timeutil.EveryAfter(ctx, cmp.Or(f.cfg.ProgressInterval, progressInterval)) {
 		switch silent := heard.silent(); {

@@ -17,6 +17,8 @@
 //   - Each change is delivered exactly once and in order, with every event of its revision, despite
 //     lost connections, member restarts and leader changes. A revision that is too large for memory
 //     is delivered in parts, which are marked as such.
+//   - etcd's gRPC proxy can lose events of a watch that is behind. Follow reads them again if it
+//     covers all keys of an etcd, whose revisions are consecutive. Otherwise it cannot tell.
 //   - Failed requests are retried until the context ends. Only permanent failures are returned: a
 //     missing permission, a different cluster behind the endpoints (OtherClusterError), or history
 //     that the source has compacted (CompactedError), after which the copy must restart at State.

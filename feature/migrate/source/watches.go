@@ -31,14 +31,18 @@ var errReopen = errors.New("the watch stream must be reopened")
 //
 // # Invariants
 //
-//  1. A response is returned only after all revisions before it. It may repeat some of them.
+//  1. A response is returned only after those that precede it. It may repeat some revisions.
 //  2. The main watch is the one whose events were returned last. It is never canceled, and its
 //     responses are returned first, so a progress notification cannot overtake an event.
+//
+// etcd's gRPC proxy merges watches of the same keys even if they are behind, and then skips events.
+// A caller may therefore use spread only if it notices missing revisions.
 type watches struct {
 	stream  pb.Watch_WatchClient
 	sending sync.Mutex
 	// request created the first watch, whose ID is 0.
 	request *pb.WatchCreateRequest
+	heard   pulse
 
 	main, lastID int64
 	// received maps each open watch to the last revision that it has sent.
@@ -58,6 +62,7 @@ type earlyResponse struct {
 // openWatches creates the first watch of a stream.
 func openWatches(stream pb.Watch_WatchClient, request *pb.WatchCreateRequest) (*watches, error) {
 	w := &watches{stream: stream, request: request, received: map[int64]int64{}}
+	w.heard.beat()
 	return w, w.create(request)
 }
 
@@ -85,17 +90,15 @@ func (w *watches) cancel(id int64) error {
 func (w *watches) next(reached int64) (*pb.WatchResponse, error) {
 	for {
 		resp, err := w.receive(reached)
-		if err != nil || len(resp.Events) == 0 || w.request.Fragment {
+		if err != nil || len(resp.Events) == 0 || resp.WatchId == w.main {
 			return resp, err
 		}
 		switch _, open := w.received[resp.WatchId]; {
 		case !open:
-		case resp.WatchId == w.main:
-			return resp, w.spread(resp, reached)
 		case lastRevision(resp) > reached:
 			err = w.cancel(w.main)
 			w.main = resp.WatchId
-			return resp, errors.Join(err, w.spread(resp, reached))
+			return resp, err
 		default: // the main watch has overtaken this one
 			if err := w.cancel(resp.WatchId); err != nil {
 				return nil, err
@@ -116,6 +119,7 @@ func (w *watches) receive(reached int64) (*pb.WatchResponse, error) {
 		if err != nil {
 			return nil, err
 		}
+		w.heard.beat()
 		after, open := w.received[resp.WatchId]
 		if open && len(resp.Events) > 0 {
 			w.received[resp.WatchId] = lastRevision(resp)
@@ -138,16 +142,15 @@ func (w *watches) receive(reached int64) (*pb.WatchResponse, error) {
 }
 
 // spread creates additional watches if a full response of the only watch has left a backlog.
-func (w *watches) spread(resp *pb.WatchResponse, reached int64) error {
-	last := lastRevision(resp)
-	step := last - reached
-	if len(w.received) > 1 || len(resp.Events) < catchUpRevisions || step < catchUpRevisions {
+func (w *watches) spread(resp *pb.WatchResponse) error {
+	if w.request.Fragment || len(w.received) > 1 || len(resp.Events) < catchUpRevisions {
 		return nil
 	}
-	for i := range min((resp.Header.GetRevision()-last-1)/step, int64(extraBytes/proto.Size(resp)), maxExtraWatches) {
+	last := lastRevision(resp)
+	for i := range min((resp.Header.GetRevision()-last-1)/catchUpRevisions, int64(extraBytes/proto.Size(resp)), maxExtraWatches) {
 		w.lastID++
 		req := proto.CloneOf(w.request)
-		req.WatchId, req.StartRevision = w.lastID, last+(i+1)*step+1
+		req.WatchId, req.StartRevision = w.lastID, last+(i+1)*catchUpRevisions+1
 		if err := w.create(req); err != nil {
 			return err
 		}

@@ -103,6 +103,7 @@ func (e *pacedEtcd) follow(t *testing.T, until int64) (*watches, error) {
 		if batch == nil {
 			continue
 		}
+		require.NoError(t, w.spread(resp))
 		for _, r := range batch.Revisions {
 			if r.Number != expected {
 				t.Fatalf("got revision %d instead of %d", r.Number, expected)
