@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -142,7 +143,7 @@ func (s *Server) readyCheck(serializable bool) feature.Check {
 	if !serializable {
 		responds = func(ctx context.Context) error { _, err := s.cfg.Cluster.Current(ctx); return err }
 	}
-	return func(ctx context.Context) error {
+	check := func(ctx context.Context) error {
 		// As in etcd, the serializable check tests only this member's storage and needs no quorum.
 		// If this member has no replica of the test key, use the local liveness check instead.
 		if local := s.features.Liveness["serializable_read"]; serializable && local != nil && !s.holdsFirstKey() {
@@ -158,6 +159,15 @@ func (s *Server) readyCheck(serializable bool) feature.Check {
 		defer cancel()
 		if responds(rest) == nil {
 			return nil
+		}
+		return err
+	}
+	return func(ctx context.Context) error {
+		err := check(ctx)
+		// A peer can serve the read before this member has heard from the leader. The later checks
+		// prove nothing until then.
+		if err == nil && !serializable && s.cfg.Cluster.SequencerMember() == 0 {
+			return rpctypes.ErrGRPCNoLeader
 		}
 		return err
 	}

@@ -395,6 +395,9 @@ func TestHealthVersionAndMetricsEndpointsReportMemberState(t *testing.T) {
 	code, body = get("/health")
 	require.Equal(t, 503, code)
 	require.Equal(t, `{"health":"false","reason":"RAFT NO LEADER"}`+"\n", body)
+	code, body = get("/readyz")
+	require.Equal(t, 503, code, "a peer has served the read, but this member has no leader")
+	require.Contains(t, body, "[-]linearizable_read failed: ")
 	code, _ = get("/health?serializable=true")
 	require.Equal(t, 200, code)
 	f.router.err = rpctypes.ErrGRPCCorrupt
