@@ -141,8 +141,11 @@ func (r *round) damageStore(m *member, shard *kvdpb.ShardInfo) {
 		_ = retry(4*time.Second, rebuilt)
 		other.Start()
 	}
-	if a.latent && retry(5*time.Second, rebuilt) != nil {
-		r.requestRebuild(m, shard.Id)
+	// A shard refuses the request while one of its replicas moves.
+	for tries := 0; a.latent && tries < 5 && retry(5*time.Second, rebuilt) != nil; tries++ {
+		if r.requestRebuild(m, shard.Id) == nil {
+			break
+		}
 	}
 	r.until(completionTimeout, "the damaged replica is rebuilt", rebuilt)
 	r.checkService()
@@ -169,7 +172,7 @@ func (r *round) movedAway(before *kvdpb.ShardInfo, m *member) bool {
 
 // requestRebuild requests a rebuild of the member's replica, as an operator would after finding a
 // disk error. For a tenant's shard, it sends the request as an administrator of the host cluster.
-func (r *round) requestRebuild(m *member, shard uint64) {
+func (r *round) requestRebuild(m *member, shard uint64) (err error) {
 	host, tenant := r.members[0].cli, ""
 	if r.has(tenantFeature) {
 		host, tenant = r.connect(r.members[0].ClientURL(), ""), tenantName
@@ -180,15 +183,16 @@ func (r *round) requestRebuild(m *member, shard uint64) {
 	for _, s := range shards {
 		for _, replica := range s.Replicas {
 			if s.Id == shard && replica.MemberName == m.Name {
-				// Only log the result. The request fails if the member has just begun the rebuild
-				// itself.
-				r.Note("OPERATION rebuild returned %v", fleet.In(context.Background(), tenant, func(ctx context.Context, conn tenantclient.Conn) error {
+				// The request also fails if the member has just begun the rebuild itself.
+				err = fleet.In(context.Background(), tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 					_, err := kvdpb.NewShardAdminClient(conn).Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: shard, MemberId: replica.MemberId})
 					return err
-				}))
+				})
+				r.Note("OPERATION rebuild returned %v", err)
 			}
 		}
 	}
+	return err
 }
 
 // glob returns the paths on the member's disk that match a pattern.
