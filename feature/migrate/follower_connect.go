@@ -21,8 +21,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// connectTimeout limits connecting and logging in to a source.
-const connectTimeout = 10 * time.Second
+const (
+	// connectTimeout limits connecting and logging in to a source.
+	connectTimeout = 10 * time.Second
+	// sourceWindow is the flow-control window of a stream. To choose one itself, gRPC would make the
+	// source answer a ping for almost every revision. It allows 40 MB per second with round trips of
+	// 100 ms. On a slow link, a larger one would delay other calls beyond silenceTimeout.
+	sourceWindow = 4 << 20
+)
 
 // connection is a client of a standby's source.
 type connection struct {
@@ -58,6 +64,7 @@ func (f *Follower) clientConfig(s *kvdpb.StandbySource) (cfg clientv3.Config, ce
 	cfg = clientv3.Config{
 		Endpoints: c.Endpoints, Username: c.User, Logger: zap.NewNop(),
 		DialTimeout: connectTimeout, DialKeepAliveTime: connectTimeout, DialKeepAliveTimeout: connectTimeout,
+		DialOptions: []grpc.DialOption{grpc.WithStaticStreamWindowSize(sourceWindow), grpc.WithStaticConnWindowSize(sourceWindow)},
 	}
 	if c.PasswordFile != "" {
 		cfg.Password, err = passwords.ReadFile(c.PasswordFile)
