@@ -323,7 +323,7 @@ func (o *outgoing) breakConn(cause error) {
 func (o *outgoing) run() {
 	defer o.m.wg.Done()
 	delay := timeutil.NewBackoff(minBackoff, maxBackoff)
-	search := o.searchRelay()
+	search := o.searchRelay(o.m.cfg.relayAfter())
 	defer func() { search.stop() }()
 	for o.m.ctx.Err() == nil {
 		began := time.Now()
@@ -333,10 +333,14 @@ func (o *outgoing) run() {
 			o.m.clearRefusal(o.r.id)
 			search.stop()
 			err = o.serve(conn, at)
-			search = o.searchRelay()
+			searchAfter := o.m.cfg.relayAfter()
 			if time.Since(began) > maxBackoff {
 				delay.Reset()
+				if at.via != 0 && !errors.Is(err, errDirectAgain) {
+					searchAfter = 0 // the direct link is known to be broken
+				}
 			}
+			search = o.searchRelay(searchAfter)
 		}
 		if o.m.ctx.Err() != nil {
 			break

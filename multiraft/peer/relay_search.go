@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -35,11 +36,12 @@ type relaySearch struct {
 	stop func()
 }
 
-func (o *outgoing) searchRelay() *relaySearch {
+// searchRelay starts a search whose first attempt follows after the given delay.
+func (o *outgoing) searchRelay(first time.Duration) *relaySearch {
 	s := &relaySearch{found: make(chan *relayedConn, 1)}
 	stop := o.background(func(ctx context.Context) {
 		interval := o.m.cfg.relayAfter()
-		for attempt := 0; timeutil.Sleep(ctx, interval); attempt++ {
+		for attempt, delay := 0, first; timeutil.Sleep(ctx, delay); attempt, delay = attempt+1, interval {
 			if attempt == quickSearches {
 				interval *= slowSearchFactor
 			}

@@ -45,6 +45,7 @@ var scenarios = []scenario{
 	{name: "all-link-cuts-3", members: 3, shards: 6, peerTLS: true, manual: true, story: cutEveryLink},
 	{name: "all-link-cuts-5", members: 5, shards: 10, manual: true, story: cutEveryLink},
 	{name: "no-relay", members: 5, shards: 10, story: cutWithoutRelay},
+	{name: "lost-relay", members: 5, shards: 1, together: true, allReplicas: true, story: powerOffRelay},
 	{name: "distant-members", members: 3, shards: 3, flags: []string{"--heartbeat-interval=500", "--election-timeout=5000"}, story: delayAllLinks},
 	{name: "tenant-link-cut", members: 3, shards: 3, flags: []string{"--tenant-ports=23800-23809"}, story: cutLinkOfTenant},
 	{name: "tenant-forwarding", members: 4, shards: 1, together: true, flags: []string{"--tenant-ports=23800-23809"}, story: hangDisksBehindForwardingHost},

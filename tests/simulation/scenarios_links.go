@@ -129,6 +129,33 @@ func cutWithoutRelay(s *spread) {
 	s.awaitService(s.members)
 }
 
+// powerOffRelay cuts the link between the last member and the leader, and then the power of each
+// possible relay. Another relay must take over as soon as the silence is noticed, or a lease of
+// renewedTTL seconds would expire.
+func powerOffRelay(s *spread) {
+	const limit = renewedTTL*time.Second - renewalInterval
+	leader := s.awaitSoleOwner()
+	others := s.others(leader)
+	last := others[len(others)-1]
+	s.setLinks(last, []*member{leader}, whole.Link{Cut: true}, whole.Link{Cut: true})
+	var longest time.Duration
+	for _, m := range others[:len(others)-1] {
+		s.awaitService(s.members)
+		time.Sleep(5*time.Second + upTo(s.rng, time.Second))
+		m.PowerOff()
+		began := s.Now()
+		err := last.putSoon(s.keys[0])
+		if longest = max(longest, s.Now()-began); err != nil || longest > limit {
+			s.Fail("writes at %s resumed %v after the power loss of %s, error %v", last.Name, longest, m.Name, err)
+		}
+		m.Start()
+	}
+	if longest < time.Second {
+		s.Fail("no member was a relay")
+	}
+	s.heal()
+}
+
 // delayAllLinks slows down the network until a round trip takes longer than the default read lease.
 // The members use the longer timeouts that etcd's tuning guide recommends, so every request must
 // still succeed on its first attempt.
