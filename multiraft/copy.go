@@ -77,8 +77,8 @@ func (c *copier) run() {
 	for timeutil.Sleep(c.h.ctx, copyCheckInterval) {
 		now, disks := time.Now(), sync.OnceValue(c.h.cfg.Disks)
 		for _, p := range c.tracker.Incoming() {
-			if r := c.h.replica(p.Group); r != nil {
-				c.tracker.CaughtUp(p.Group, r.batchEnd.index.Load())
+			if r := c.h.replica(p.Group); r != nil && c.tracker.CaughtUp(p.Group, r.batchEnd.index.Load()) {
+				r.inbox.keepFor(0) // no attempt will resume, and the files would block an erasure
 			}
 		}
 		for _, v := range c.h.replicas.Range {

@@ -210,8 +210,10 @@ func TestFailedCopyIsNotListedOnceTheReplicaHasItsData(t *testing.T) {
 	fail(applied + 1000)
 	h.Copies().CaughtUp(1, applied)
 	require.Len(t, h.Copies().Incoming(), 1, "the replica still needs this copy")
+	h.replica(1).inbox.keepFor(resumeTimeout)
 	fail(applied)
 	eventually(t, "the copy is no longer listed", func() bool { return len(h.Copies().Incoming()) == 0 })
+	eventually(t, "its files are deleted", func() bool { return h.replica(1).inbox.keepUntil.Load() == nil })
 	require.NotZero(t, h.SnapshotAdvancedAt(1), "the record has not merely expired")
 }
 

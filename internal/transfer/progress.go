@@ -128,9 +128,14 @@ func (t *Tracker) End(group uint64, err error) {
 }
 
 // CaughtUp records a replica's applied index. A failed attempt is not repeated if the replica has
-// reached its index in another way, so that copy then counts as complete.
-func (t *Tracker) CaughtUp(group, applied uint64) {
-	t.update(group, func(c *tracked, _ time.Time) { c.complete = c.complete || !c.ended.IsZero() && applied >= c.index })
+// reached its index in another way, so that copy then counts as complete. CaughtUp reports whether
+// that has just happened.
+func (t *Tracker) CaughtUp(group, applied uint64) (needless bool) {
+	t.update(group, func(c *tracked, _ time.Time) {
+		needless = !c.complete && !c.ended.IsZero() && applied >= c.index
+		c.complete = c.complete || needless
+	})
+	return needless
 }
 
 // Forget drops the copy of a replica that has stopped.
