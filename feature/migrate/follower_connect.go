@@ -24,9 +24,9 @@ import (
 const (
 	// connectTimeout limits connecting and logging in to a source.
 	connectTimeout = 10 * time.Second
-	// sourceWindow is the flow-control window of a stream. To choose one itself, gRPC would make the
-	// source answer a ping for almost every revision. It allows 40 MB per second with round trips of
-	// 100 ms. On a slow link, a larger one would delay other calls beyond silenceTimeout.
+	// sourceWindow is the flow-control window of a stream. To choose one itself, gRPC would make
+	// the source answer a ping for almost every revision. This size allows 40 MB per second with
+	// round trips of 100 ms. On a slow link, more would delay other calls beyond silenceTimeout.
 	sourceWindow = 4 << 20
 )
 

@@ -170,8 +170,8 @@ func checkCrossShardChains(s *spread) {
 			return timedOp(clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(hot.key, "v"), clientv3.OpPut(key, "v")}, nil))
 		}
 		// Each transaction writes the hot key and the client's own key. For one client in four,
-		// both keys are in the same shard. The limit allows three round trips for the previous group
-		// and the transaction's own, and one for the confirmation.
+		// both keys are in the same shard. The limit allows three round trips for the previous
+		// group and the transaction's own, and one for the confirmation.
 		prefixes := []string{hot.otherShard, hot.otherShard, hot.otherShard, hot.key}
 		s.checkMedian(concurrentLoad{"transactions that share " + hot.key, owner, prefixes, withHotKey}, roundTrip, 4)
 	}

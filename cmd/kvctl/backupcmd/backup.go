@@ -325,6 +325,7 @@ func (m *backupMember) show(w io.Writer) {
 		fmt.Fprintf(w, "Timeline\t%s\n", output.OneLine(m.Timeline))
 	}
 	if m.GapFrom > 0 {
-		fmt.Fprintf(w, "Missing\tthe changes of revisions %d to %d cannot be restored: their files are lost or corrupt, or were never stored\n", m.GapFrom, m.GapTo)
+		fmt.Fprintf(w, "Missing\tthe changes of revisions %d to %d cannot be restored: their files are lost or corrupt, or were never stored\n",
+			m.GapFrom, m.GapTo)
 	}
 }

@@ -71,7 +71,7 @@ func serveWatches(t *testing.T, watches etcdserverpb.WatchServer) *Source {
 	return Open(Config{Client: client})
 }
 
-// scriptedServer sends the revisions that are listed for a watch's start revision, one per response.
+// scriptedServer sends the revisions that are listed for a watch's start, one per response.
 // A negative number stands for a progress notification.
 type scriptedServer struct {
 	etcdserverpb.UnimplementedWatchServer

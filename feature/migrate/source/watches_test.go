@@ -17,10 +17,10 @@ import (
 type pacedEtcd struct {
 	pb.Watch_WatchClient
 	rnd *rand.Rand
-	// Each pass follows perPass new revisions. Every revision that is a multiple of every has an event.
+	// Each pass follows perPass new revisions. Those that are multiples of every have an event.
 	revision, perPass, every int64
-	// late is the probability that a request misses a pass, and queued the number of passes that run
-	// before the client reads their responses.
+	// late is the probability that a request misses a pass, and queued the number of passes that
+	// run before the client reads their responses.
 	late   float64
 	queued int
 	value  []byte
