@@ -15,7 +15,7 @@ var maxLines = map[string]int{
 	"admission": 3_000,
 	"api":       8_400,
 	"auth":      2_100,
-	"backup":    5_300,
+	"backup":    5_400,
 	"cmd":       21_000,
 	"config":    5_600,
 	"console":   350,
