@@ -228,6 +228,7 @@ func TestStandbyReplicatesSourceAndContinuesAfterCutover(t *testing.T) {
 		require.Equal(t, everything(t, from, revision), everything(t, to, revision), "revision %d", revision)
 	}
 
+	cutover := time.Now()
 	opened, err := kvdpb.NewStandbyAdminClient(to.ActiveConnection()).Open(ctx, &kvdpb.StandbyOpenRequest{Session: now.Standby.Session, Revision: now.Reached})
 	require.NoError(t, err)
 	require.Nil(t, opened.Standby)
@@ -236,7 +237,7 @@ func TestStandbyReplicatesSourceAndContinuesAfterCutover(t *testing.T) {
 	require.Equal(t, last.Header.Revision+1, put.Header.Revision)
 	left, err := to.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys())
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, left.TTL, int64(598))
+	require.GreaterOrEqual(t, left.TTL, testutil.TTLLeft(lease.TTL, cutover), "the cutover restarts the lease")
 	held, err := from.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys())
 	require.NoError(t, err)
 	require.Len(t, left.Keys, len(held.Keys)+1)

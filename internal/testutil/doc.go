@@ -9,5 +9,6 @@
 //     their creation.
 //   - [ConnFunc] fakes the gRPC connection to another member, and responds to unary calls with a
 //     function.
+//   - [TTLLeft] bounds a lease's remaining TTL by the time that has really passed.
 //   - [InitCluster] describes a small cluster.
 package testutil

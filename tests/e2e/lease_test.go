@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -52,6 +53,7 @@ func testLeaseLife(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	before, err := e.cli.Get(testcluster.Context(t), p)
 	require.NoError(t, err)
+	granted := time.Now()
 	g, err := e.cli.Grant(testcluster.Context(t), 60)
 	require.NoError(t, err)
 	if g.TTL != 60 || g.ID == 0 || g.Revision != before.Header.Revision {
@@ -60,7 +62,7 @@ func testLeaseLife(t *testing.T, e *env, p string) {
 	e.put(t, p+"b", "1", clientv3.WithLease(g.ID))
 	e.put(t, p+"a", "1", clientv3.WithLease(g.ID))
 	l := e.timeToLive(t, g.ID)
-	if l.TTL < 50 || l.TTL > 60 || l.GrantedTTL != 60 || fmt.Sprintf("%s", l.Keys) != fmt.Sprintf("[%sa %sb]", p, p) {
+	if l.TTL < testutil.TTLLeft(60, granted) || l.TTL > 60 || l.GrantedTTL != 60 || fmt.Sprintf("%s", l.Keys) != fmt.Sprintf("[%sa %sb]", p, p) {
 		t.Fatalf("left %+v, keys %q", l, l.Keys)
 	}
 	listed, err := e.cli.Leases(testcluster.Context(t))

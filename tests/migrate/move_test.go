@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap"
 
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
@@ -182,6 +183,7 @@ func TestMigrateCommandsResumeAfterKillOrAbort(t *testing.T) {
 	_, err = from.Put(ctx, "app/again", "v")
 	require.NoError(t, err)
 
+	cutover := time.Now()
 	out := m.run("switch", "--clients-moved")
 	require.Contains(t, out, "has taken the source's place")
 	t.Log(out)
@@ -204,7 +206,7 @@ func TestMigrateCommandsResumeAfterKillOrAbort(t *testing.T) {
 		left, err := to.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys())
 		require.NoError(t, err)
 		require.Len(t, left.Keys, 1)
-		require.Greater(t, left.TTL, lease.TTL-20)
+		require.GreaterOrEqual(t, left.TTL, testutil.TTLLeft(lease.TTL, cutover), "the cutover restarts the lease")
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	migrateclient "github.com/kvd-io/kvd/feature/migrate/client"
 	"github.com/kvd-io/kvd/feature/migrate/source"
 	"github.com/kvd-io/kvd/internal/reqctx"
+	"github.com/kvd-io/kvd/internal/testutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -197,7 +198,7 @@ func takesPlace(t *testing.T) {
 	left, err := to.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys())
 	require.NoError(t, err)
 	require.Len(t, left.Keys, 50)
-	require.Greater(t, left.TTL, int64(295))
+	require.GreaterOrEqual(t, left.TTL, testutil.TTLLeft(lease.TTL, began), "the cutover restarts the lease")
 	leases, err := to.Leases(ctx)
 	require.NoError(t, err)
 	require.Len(t, leases.Leases, 1)
