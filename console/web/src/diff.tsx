@@ -18,13 +18,28 @@ export function Difference({ from, to }: { from: Bytes, to: Bytes }) {
   return <>{texts.raw && <p class="faint">Only the formatting differs.</p>}<Lines from={texts.from} to={texts.to} /></>
 }
 
-/** Lines shows a line diff with three lines of context. */
+/** context is the number of unchanged lines around each change. */
+const context = 3
+
+/** changedPart drops the lines that both texts begin and end with, except for the context. */
+export function changedPart(from: string, to: string): [string, string] {
+  const [old, now] = [from.split(/(?<=\n)/), to.split(/(?<=\n)/)]
+  const shorter = Math.min(old.length, now.length)
+  let head = 0, tail = 0
+  while (head < shorter && old[head] === now[head]) head++
+  while (head + tail < shorter && old.at(-1 - tail) === now.at(-1 - tail)) tail++
+  const cut = (lines: string[]) => lines.slice(Math.max(0, head - context), lines.length - tail + context).join('')
+  return [cut(old), cut(now)]
+}
+
+/** Lines shows a line diff. */
 function Lines({ from, to }: { from: string, to: string }) {
   const hunks = useMemo(() => {
-    if (from.length + to.length > most) return undefined
-    return structuredPatch('', '', from, to, '', '', { context: 3, timeout: 500 })?.hunks
+    const [old, now] = changedPart(from, to)
+    if (old.length + now.length > most) return undefined
+    return structuredPatch('', '', old, now, '', '', { context, timeout: 500 })?.hunks
   }, [from, to])
-  if (!hunks) return <p class="faint">Too many differences to show.</p>
+  if (!hunks) return <p class="faint">The changed lines are too large to compare.</p>
   // The remark on a missing final line break matters only if that is what changed.
   const endChanged = from !== '' && to !== '' && from.endsWith('\n') !== to.endsWith('\n')
   return (

@@ -1,5 +1,5 @@
 // Display formats for values. Formatting never alters the data: numbers keep all their digits.
-import { stringify } from 'yaml'
+import { stringify, type ScalarTag } from 'yaml'
 import { decode, type Bytes } from './bytes.ts'
 import { understood } from './kubernetes.ts'
 
@@ -27,7 +27,7 @@ export function shown(value: Bytes): Shown {
   const text = decode(value)
   const formats: Format[] = []
   const json = text !== undefined && /^\s*[[{]/.test(text) ? parse(text) : undefined
-  if (json !== undefined) formats.push('json', 'yaml')
+  if (json !== undefined && fitsDepth(json.value, maxDepth)) formats.push('json', 'yaml')
   if (text !== undefined && !control.test(text)) formats.push('text')
   formats.push('hex')
   return {
@@ -43,8 +43,28 @@ export function shown(value: Bytes): Shown {
   }
 }
 
+/** maxDepth limits the nesting of a formatted value. Deeper values would overflow the stack of the YAML writer. */
+const maxDepth = 100
+
+function fitsDepth(value: unknown, depth: number): boolean {
+  return typeof value !== 'object' || value === null || value instanceof Digits || (depth > 0 && Object.values(value).every(one => fitsDepth(one, depth - 1)))
+}
+
+/** Digits is a JSON number that a JavaScript number would round, or print differently. */
+class Digits {
+  readonly source: string
+  constructor(source: string) {
+    this.source = source
+  }
+}
+
+const digitsTag: ScalarTag = {
+  tag: 'tag:yaml.org,2002:float', default: true, identify: value => value instanceof Digits,
+  resolve: source => new Digits(source), stringify: ({ value }) => (value as Digits).source,
+}
+
 function yaml(value: unknown): string {
-  return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false })
+  return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false, customTags: [digitsTag] })
 }
 
 /** written serializes a value as JSON, keeping all digits of bigints. */
@@ -64,12 +84,12 @@ export function plain(value: Bytes): string {
 type Reviver = (this: unknown, key: string, value: unknown, context?: { source?: string }) => unknown
 
 /**
- * parse parses JSON, or returns undefined if it is invalid. Large integers become bigints if the browser
+ * parse parses JSON, or returns undefined if it is invalid. Numbers keep their digits if the browser
  * passes their source text to the reviver.
  */
 export function parse(text: string): { value: unknown } | undefined {
   const whole: Reviver = (_, value, context) =>
-    typeof value === 'number' && !Number.isSafeInteger(value) && context?.source && /^-?\d+$/.test(context.source) ? BigInt(context.source) : value
+    typeof value === 'number' && context?.source && context.source !== String(value) ? new Digits(context.source) : value
   try {
     return { value: JSON.parse(text, whole) as unknown }
   } catch {

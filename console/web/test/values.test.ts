@@ -23,3 +23,16 @@ test('hex encoding round-trips, rejects odd lengths, and dumps like hexdump', ()
   assert.throws(() => fromHex('abc'), /pairs/)
   assert.equal(dump(encode('kvd stores it all\x00')).split('\n')[1], '00000010  6c 00                                             l.')
 })
+
+test('YAML shows each number as it is stored', () => {
+  const value = encode('{"a":0.12345678901234567890123,"b":[1e999,1.0,-0],"c":12345678901234567890,"d":7,"e":"1.0"}')
+  assert.equal(shown(value).as('yaml'), 'a: 0.12345678901234567890123\nb:\n  - 1e999\n  - 1.0\n  - -0\nc: 12345678901234567890\nd: 7\ne: "1.0"\n')
+})
+
+test('every format that is offered for deeply nested JSON can be rendered', () => {
+  for (const depth of [100, 2500, 100_000]) {
+    const { formats, as } = shown(encode('['.repeat(depth) + ']'.repeat(depth)))
+    assert.equal(formats.includes('yaml'), depth === 100)
+    for (const format of formats) assert.ok(as(format))
+  }
+})
