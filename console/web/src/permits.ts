@@ -36,6 +36,13 @@ export function words(permission: Permission): string {
 
 export const kinds: Record<Kind, string> = { READ: 'read', WRITE: 'write', READWRITE: 'read and write' }
 
+/** lostByGrant returns the access that a grant takes away. As in etcd, a grant replaces a permission for the same keys. */
+export function lostByGrant(granted: readonly Permission[], grant: Permission): Kind | undefined {
+  const old = granted.find(one => (one.key ?? '') === (grant.key ?? '') && (one.range_end ?? '') === (grant.range_end ?? ''))
+  const [from, to] = [old?.permType ?? 'READ', grant.permType ?? 'READ']
+  return old && from !== to && to !== 'READWRITE' ? from : undefined
+}
+
 /**
  * permits returns the roles that together grant read or write access to every key in a span, or undefined if
  * the roles do not cover the span.

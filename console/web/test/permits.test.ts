@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { after, encode, next, toBase64 } from '../src/bytes.ts'
-import { permits, words, type Kind, type Permission, type Role } from '../src/permits.ts'
+import { lostByGrant, permits, words, type Kind, type Permission, type Role } from '../src/permits.ts'
 
 const below = (prefix: string, permType?: Kind): Permission => ({ key: toBase64(encode(prefix)), range_end: toBase64(after(encode(prefix))), ...(permType && { permType }) })
 const key = (text: string) => ({ from: encode(text), to: next(encode(text)) })
@@ -38,4 +38,14 @@ test('words describes the keys that a permission covers', () => {
   assert.equal(words({ range_end: 'AA==' }), 'all keys')
   assert.equal(words({ key: toBase64(encode('b')), range_end: 'AA==' }), 'all keys from b')
   assert.equal(words({ key: toBase64(encode('b')), range_end: toBase64(encode('d')) }), 'keys from b up to d')
+})
+
+test('a grant takes access away only if it replaces a different permission for the same keys', () => {
+  const keys = { key: 'YQ==', range_end: 'Yg==' }
+  assert.equal(lostByGrant([{ ...keys, permType: 'READWRITE' }], { ...keys, permType: 'READ' }), 'READWRITE')
+  assert.equal(lostByGrant([keys], { ...keys, permType: 'WRITE' }), 'READ')
+  assert.equal(lostByGrant([{ key: 'YQ==' }], { key: 'YQ==', range_end: '', permType: 'WRITE' }), 'READ')
+  assert.equal(lostByGrant([keys], { ...keys, permType: 'READ' }), undefined)
+  assert.equal(lostByGrant([keys], { ...keys, permType: 'READWRITE' }), undefined)
+  assert.equal(lostByGrant([keys], { key: 'YQ==', permType: 'WRITE' }), undefined)
 })

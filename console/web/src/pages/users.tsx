@@ -5,7 +5,7 @@ import { many } from '../format.ts'
 import { href, usePoll, type Polled } from '../hooks.ts'
 import { commandWith } from '../names.tsx'
 import { Answered, Aside, Badge, Doing, Empty, Field, Heading, Notice } from '../parts.tsx'
-import { kinds, permits, words, type Kind, type Permission, type Role } from '../permits.ts'
+import { kinds, lostByGrant, permits, words, type Kind, type Permission, type Role } from '../permits.ts'
 
 interface All { enabled: boolean, users: string[], roles: string[] }
 
@@ -218,7 +218,7 @@ function AboutRole({ name, changed }: { name: string, changed: () => void }) {
                 <button type="button" onClick={() => setDeed('delete')}>Delete</button>
               </div>
             )}
-            {deed === 'grant' && <Grant name={name} close={close} />}
+            {deed === 'grant' && <Grant name={name} granted={one.permissions} close={close} />}
             {typeof deed === 'object' && (
               <Doing close={close} deed={{
                 title: 'Revoke a permission', button: 'Revoke', command: revocation(name, deed),
@@ -244,7 +244,7 @@ function revocation(role: string, permission: Permission): string {
   return commandWith('kvctl role revoke-permission', role, fromBase64(permission.key), ...permission.range_end ? [fromBase64(permission.range_end)] : [])
 }
 
-function Grant({ name, close }: { name: string, close: () => void }) {
+function Grant({ name, granted, close }: { name: string, granted: Permission[], close: () => void }) {
   const [text, setText] = useState('')
   const [kind, setKind] = useState<Kind>('READ')
   const [scope, setScope] = useState<'prefix' | 'key' | 'all'>('prefix')
@@ -256,10 +256,16 @@ function Grant({ name, close }: { name: string, close: () => void }) {
   } catch (error) {
     wrong = explain(error)
   }
+  const lost = permission && lostByGrant(granted, permission)
   return (
     <Doing close={close} ready={permission !== undefined} deed={{
       title: `Grant a permission to ${printable(name)}`, button: 'Grant',
-      what: <p>{permission ? <>Users with this role can {kinds[kind]}: {words(permission)}.</> : 'Specify the keys that the permission applies to.'}</p>,
+      what: (
+        <>
+          <p>{permission ? <>Users with this role can {kinds[kind]}: {words(permission)}.</> : 'Specify the keys that the permission applies to.'}</p>
+          {lost && <Notice tone="warn" title={`This grant replaces the role’s permission to ${kinds[lost]} these keys.`}>To allow both, choose “{kinds.READWRITE}”.</Notice>}
+        </>
+      ),
       act: async () => { await call('auth/role/grant', { name, perm: permission }); return 'The permission was granted.' },
     }}>
       <div class="pair">
