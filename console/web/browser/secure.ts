@@ -34,6 +34,16 @@ test('root lands on the overview, and another user on the keys', async t => {
   await page.getByRole('heading', { name: 'Keys', level: 1 }).waitFor()
 })
 
+test('a user without root measures the space of a readable prefix', async t => {
+  await shell('kvctl put ro/measured v')
+  const { page } = await visit(t, '#/space', withCertificate('nameless'))
+  await signIn(page, 'eve', 'few')
+  await page.getByText('You cannot read all keys.').waitFor()
+  await page.getByLabel('Key prefix').fill('ro/')
+  await press(page, 'Show')
+  await page.getByRole('link', { name: 'ro/measured' }).waitFor()
+})
+
 test('typed text survives the end of a session, and a rejected key leaves no lease', async t => {
   const { page, dialog, about } = await visit(t, '#/keys?in=ro/draft', withCertificate('nameless'))
   await signIn(page, 'eve', 'few')

@@ -1,7 +1,8 @@
-import { call } from '../api.ts'
+import { useState } from 'preact/hooks'
+import { call, forbidden } from '../api.ts'
 import { fromBase64, printable, read, show, toBase64 } from '../bytes.ts'
 import { count, many, percent, size } from '../format.ts'
-import { href, usePoll } from '../hooks.ts'
+import { go, href, usePoll } from '../hooks.ts'
 import { Key, memberName } from '../names.tsx'
 import { Answered, Empty, Heading, Notice } from '../parts.tsx'
 import type { Space as Answer, SpaceUse } from '../types.ts'
@@ -9,11 +10,27 @@ import type { Space as Answer, SpaceUse } from '../types.ts'
 /** Space shows what uses the storage. It does not poll periodically, because the query makes members read many keys. */
 export function Space({ query }: { query: URLSearchParams }) {
   const below = query.get('in') ?? ''
-  const polled = usePoll(signal => call<Answer>('shardadmin/space', { prefix: toBase64(read(below)), limit: 100 }, signal), 0, [below])
+  const polled = usePoll(async signal => call<Answer>('shardadmin/space', { prefix: toBase64(read(below)), limit: 100 }, signal), 0, [below])
   return (
     <>
       <Heading title="Space" polled={polled}><button type="button" onClick={polled.refresh}>Refresh</button></Heading>
-      <Answered polled={polled}>{answer => <Room answer={answer} below={below} />}</Answered>
+      {forbidden(polled.error) ? <Denied below={below} /> : <Answered polled={polled}>{answer => <Room answer={answer} below={below} />}</Answered>}
+    </>
+  )
+}
+
+/** Denied asks for a prefix, because a user without the root role can measure any prefix that they can read. */
+function Denied({ below }: { below: string }) {
+  const [typed, setTyped] = useState(below)
+  return (
+    <>
+      <Notice tone="plain" title={below ? <>You cannot read all keys that begin with <Key text={below} />.</> : 'You cannot read all keys.'}>
+        <p>Enter a prefix that you can read. The <a href={href('users')}>Users</a> page lists your permissions.</p>
+      </Notice>
+      <form class="path" onSubmit={event => { event.preventDefault(); go(href('space', { in: typed })) }}>
+        <input type="search" aria-label="Key prefix" value={typed} onInput={event => setTyped(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" />
+        <button type="submit">Show</button>
+      </form>
     </>
   )
 }
