@@ -22,6 +22,13 @@ func TestConsoleDoesWhatItsDialogsSay(t *testing.T) {
 	browse(t, "editing.ts", c)
 }
 
+// TestConsoleDialogsSurviveChangesAroundThem changes the address, the key and the authentication
+// while a dialog is open.
+func TestConsoleDialogsSurviveChangesAroundThem(t *testing.T) {
+	t.Parallel()
+	browse(t, "dialogs.ts", testcluster.Start(t, cluster.Options{Args: []string{"--unsafe-no-fsync", "--bcrypt-cost=4"}}))
+}
+
 // TestConsoleReportsFaultsWithinSeconds freezes and kills members, and moves the backup's directory
 // away.
 func TestConsoleReportsFaultsWithinSeconds(t *testing.T) {

@@ -31,3 +31,15 @@ export function turn(page: Page, name: string): Promise<void> {
 export async function previewed(within: Locator): Promise<string> {
   return await within.locator('.command code').textContent() ?? ''
 }
+
+export const valueOf = (key: string) => shell(`kvctl get ${key} --print-value-only`)
+
+/** loseResponse lets the next call of a method reach the member, and then cuts the connection. */
+export async function loseResponse(page: Page, method: string): Promise<void> {
+  await page.route('**/v3/' + method, async route => { await route.fetch(); await route.abort('connectionreset') }, { times: 1 })
+}
+
+/** refocus makes the page poll at once, as when the user returns to its tab. */
+export function refocus(page: Page): Promise<boolean> {
+  return page.evaluate(() => document.dispatchEvent(new Event('visibilitychange')))
+}

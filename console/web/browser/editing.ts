@@ -2,27 +2,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
-import { press, previewed, shell, turn, visit } from './actions.ts'
+import { loseResponse, press, previewed, refocus, shell, turn, valueOf, visit } from './actions.ts'
 import { picture } from './harness.mjs'
 
-const valueOf = (key: string) => shell(`kvctl get ${key} --print-value-only`)
 const leases = async () => (await shell('kvctl lease list')).split('\n').length - 1
-
-/** loseResponse lets the next call of a method reach the member, and then cuts the connection. */
-async function loseResponse(page: Page, method: string): Promise<void> {
-  await page.route('**/v3/' + method, async route => { await route.fetch(); await route.abort('connectionreset') }, { times: 1 })
-}
 
 async function pressTwice(page: Page, dialog: Locator, method: string, button: string): Promise<void> {
   await loseResponse(page, method)
   await press(dialog, button)
   await dialog.getByText('The change may have taken effect.').waitFor()
   await press(dialog, button)
-}
-
-/** refocus makes the page poll at once, as when the user returns to its tab. */
-function refocus(page: Page): Promise<boolean> {
-  return page.evaluate(() => document.dispatchEvent(new Event('visibilitychange')))
 }
 
 test('Delete and Restore reject a key that has changed since their dialog opened', async t => {

@@ -97,6 +97,11 @@ export function needsCredentials(error: unknown): boolean {
   return wantsCode(error) || wantsName(error)
 }
 
+/** authDisabled reports whether a sign-in failed because the cluster needs none. */
+export function authDisabled(error: unknown): boolean {
+  return error instanceof ApiError && error.message.endsWith('authentication is not enabled')
+}
+
 /** rejectsCertificate reports whether the JSON gateway rejected the browser's client certificate because it names a user. */
 export function rejectsCertificate(error: unknown): boolean {
   return error instanceof ApiError && error.message.startsWith('CommonName of client')

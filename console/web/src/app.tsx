@@ -40,18 +40,22 @@ const allPages: Page[] = [
   { path: 'settings', name: 'Settings', show: Settings },
 ]
 
-/** useTenants reports whether the user can list tenants. After an error, it checks again on every page change. */
+/**
+ * useTenants reports whether the user can list tenants. After an error, it checks again on every page change. While the
+ * console stays open, only a denial removes the page, so that a sign-in does not close its dialogs.
+ */
 function useTenants(open: boolean, page: string): boolean {
   const [permitted, setPermitted] = useState<string>()
   const user = whoami()
   useEffect(() => {
+    if (!open) setPermitted(undefined)
     if (!open || permitted === user || inTenant()) return
     const asking = new AbortController()
     // The call fails if the user is not root.
-    listTenants(asking.signal).then(() => setPermitted(user), () => {})
+    listTenants(asking.signal).then(() => setPermitted(user), (error: unknown) => { if (forbidden(error)) setPermitted(undefined) })
     return () => asking.abort()
   }, [open, user, page])
-  return permitted === user
+  return permitted !== undefined
 }
 
 /** withoutRoot lists the pages that do not require the root role. */
@@ -85,7 +89,7 @@ export function App() {
   const enter = async () => {
     setStage('asking')
     setError(undefined)
-    if (user.current && user.current !== whoami()) setOpened(false)
+    if (user.current && whoami() && user.current !== whoami()) setOpened(false)
     user.current = whoami()
     try {
       // Any user may list members, and the call does not need quorum. kvctl may supply a user's credentials.

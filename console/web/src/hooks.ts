@@ -1,4 +1,4 @@
-import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
+import { useCallback, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { needsCredentials, uncertain } from './api.ts'
 import { onResume } from './liveness.ts'
 
@@ -143,11 +143,32 @@ function readPlace(): Place {
   return { page, query: new URLSearchParams(query) }
 }
 
+let mayLeave: { current: () => boolean } | undefined
+
+/**
+ * useLeaving calls `ask` before the address changes the page, for example through Back or a bookmark. If `ask` returns
+ * false, the page stays as it is, and its address is restored.
+ */
+export function useLeaving(ask: () => boolean): void {
+  const latest = useRef(ask)
+  latest.current = ask
+  // A layout effect ends with its component, before any navigation that the component has started.
+  useLayoutEffect(() => {
+    mayLeave = latest
+    return () => { if (mayLeave === latest) mayLeave = undefined }
+  }, [])
+}
+
 /** usePlace returns the current page and query from the URL hash. */
 export function usePlace(): Place {
   const [place, setPlace] = useState(readPlace)
   useEffect(() => {
-    const moved = () => setPlace(readPlace())
+    let shown = location.href
+    const moved = () => {
+      if (location.href !== shown && mayLeave?.current() === false) return history.pushState(null, '', shown)
+      shown = location.href
+      setPlace(readPlace())
+    }
     addEventListener('hashchange', moved)
     return () => removeEventListener('hashchange', moved)
   }, [])

@@ -4,7 +4,7 @@ import { useEffect, useId, useRef, useState } from 'preact/hooks'
 import { alone, explain, forbidden, unanswered, uncertain } from './api.ts'
 import { clock, limitSize, percent, rate, size } from './format.ts'
 import { printable } from './bytes.ts'
-import { useAttempt, useModal, type Attempt, type Polled } from './hooks.ts'
+import { useAttempt, useLeaving, useModal, type Attempt, type Polled } from './hooks.ts'
 import { clusterNames, contextName } from './identity.ts'
 import { useSilence } from './liveness.ts'
 import { Key, memberName, sum, word } from './names.tsx'
@@ -168,6 +168,17 @@ export function Field({ label, hint, wrong, children }: { label: string, hint?: 
   )
 }
 
+/** ignoreRepeat keeps a double click or a held Enter key from also pressing the button of a dialog's next step. */
+function ignoreRepeat(event: MouseEvent | KeyboardEvent): void {
+  if (!(event.target instanceof Element)) return
+  const repeated = event instanceof KeyboardEvent
+    ? event.repeat && event.key === 'Enter' && !event.target.matches('textarea')
+    : event.detail > 1 && event.target.closest('button') !== null
+  if (!repeated) return
+  event.preventDefault()
+  event.stopPropagation()
+}
+
 /**
  * Dialog is a modal dialog. The browser traps the focus inside it. Once the user has typed text, only an explicit
  * choice discards it, unless the dialog is disposable, for example because the text has been saved.
@@ -178,16 +189,12 @@ export function Dialog({ title, wide, disposable, close, children }: { title: st
   const [leaving, setLeaving] = useState(false)
   const unsaved = typed && !disposable
   const dismiss = () => unsaved ? setLeaving(true) : close()
+  // A dialog belongs to the address at which it was opened. At another address it would name other keys than it changes.
+  useLeaving(() => { dismiss(); return !unsaved })
   useEffect(() => {
     if (!unsaved) return
     const guarding = new AbortController()
     addEventListener('beforeunload', event => event.preventDefault(), { signal: guarding.signal })
-    // The browser's Back button would remove the dialog too. Not all browsers have the Navigation API.
-    window.navigation?.addEventListener('navigate', event => {
-      if (event.navigationType !== 'traverse' || !event.cancelable) return
-      event.preventDefault()
-      setLeaving(true)
-    }, { signal: guarding.signal })
     return () => guarding.abort()
   }, [unsaved])
   const edited = ({ target }: Event) => {
@@ -195,7 +202,7 @@ export function Dialog({ title, wide, disposable, close, children }: { title: st
     setLeaving(false)
   }
   return (
-    <dialog {...useModal(dismiss)} class={wide ? 'wide' : ''} aria-labelledby={heading} onInput={edited}>
+    <dialog {...useModal(dismiss)} class={wide ? 'wide' : ''} aria-labelledby={heading} onInput={edited} onClickCapture={ignoreRepeat} onKeyDownCapture={ignoreRepeat}>
       <header>
         <div>
           <h2 id={heading}>{title}</h2>

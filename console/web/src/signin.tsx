@@ -1,6 +1,6 @@
 // The sign-in form.
 import { useState } from 'preact/hooks'
-import { call, explain, setCode, setToken, wantsCode, whoami } from './api.ts'
+import { authDisabled, call, explain, setCode, setToken, wantsCode, whoami } from './api.ts'
 import { useModal } from './hooks.ts'
 import { Field, Notice } from './parts.tsx'
 
@@ -39,6 +39,10 @@ function Form({ wants, again, done }: Props & { again: boolean }) {
       }
       done()
     } catch (failure) {
+      if (authDisabled(failure)) {
+        setToken('')
+        return done()
+      }
       setSecret('')
       setError(wantsCode(failure) ? new Error('Incorrect code.') : failure)
       setBusy(false)

@@ -1,5 +1,5 @@
 // Dialogs that edit and create keys. Writes compare the mod revision, so concurrent changes are not overwritten.
-import { useMemo, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import { explain } from '../api.ts'
 import { decode, encode, equal, read, show, type Bytes } from '../bytes.ts'
 import { count } from '../format.ts'
@@ -83,7 +83,7 @@ export function Edit({ entry, close }: { entry: Entry, close: () => void }) {
         </div>
         <footer>
           {!looking && form.name === 'text' && parse(text) !== undefined && <button type="button" class="first" onClick={() => setText(indent(text))}>Format JSON</button>}
-          <button type="button" onClick={looking ? () => setLooking(false) : close}>{looking ? 'Back' : 'Cancel'}</button>
+          <button type="button" disabled={busy} onClick={looking ? () => setLooking(false) : close}>{looking ? 'Back' : 'Cancel'}</button>
           <button type="submit" class="primary" disabled={busy || value === undefined || equal(value, base.value) || (looking && error instanceof Changed)}>
             {busy ? 'Writing…' : looking ? 'Write' : 'Review changes'}
           </button>
@@ -112,28 +112,26 @@ export function Create({ prefix, close }: { prefix: Bytes, close: (made?: Bytes)
   const badTime = limited && (Number(ttl) < 1 || Number(ttl) > 9_000_000_000)
   const save = (event: Event) => {
     event.preventDefault()
-    attempt.run(async () => {
-      const result = await (limited ? createLeased(key as Bytes, encode(text), lease, ttl) : put(key as Bytes, encode(text), '0', { id: '0' }))
-      if (result.already) setWritten(result)
-      else close(key)
-    })
+    attempt.run(async () => setWritten(await (limited ? createLeased(key as Bytes, encode(text), lease, ttl) : put(key as Bytes, encode(text), '0', { id: '0' }))))
   }
+  // An effect does not run if the user has closed this dialog during the write, and may be typing in the next one.
+  useLayoutEffect(() => { if (written && !written.already) close(key) }, [written])
   if (written) return <Done title="New key" written={written} close={() => close(key)} />
   return (
     <Dialog title="New key" wide close={() => close()}>
       <form onSubmit={save}>
         <div class="body">
           <Field label="Key" wrong={wrong} hint={'Write non-printable bytes as a Go string: "a\\x00b".'}>
-            <input class="mono" value={name} onInput={event => setName(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
+            <input class="mono" value={name} readOnly={attempt.busy} onInput={event => setName(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
           </Field>
-          <Field label="Value"><textarea rows={12} value={text} onInput={event => setText(event.currentTarget.value)} spellcheck={false} /></Field>
+          <Field label="Value"><textarea rows={12} value={text} readOnly={attempt.busy} onInput={event => setText(event.currentTarget.value)} spellcheck={false} /></Field>
           <Field label="Time to live (TTL)" wrong={badTime ? 'Enter a whole number of seconds, or a duration such as 10m.' : undefined} hint="In seconds, or with a unit, as in 1d. The key gets its own lease. Leave empty for a key that never expires.">
-            <input class="short" value={seconds} onInput={event => setSeconds(event.currentTarget.value)} autocomplete="off" />
+            <input class="short" value={seconds} readOnly={attempt.busy} onInput={event => setSeconds(event.currentTarget.value)} autocomplete="off" />
           </Field>
           <Failure attempt={attempt} {...attempt.error instanceof Changed && { title: 'This key already exists. This attempt changed nothing.' }} />
         </div>
         <footer>
-          <button type="button" onClick={() => close()}>Cancel</button>
+          <button type="button" onClick={() => close()}>{attempt.busy ? 'Close' : 'Cancel'}</button>
           <button type="submit" class="primary" disabled={attempt.busy || !key?.length || badTime}>{attempt.busy ? 'Writing…' : 'Create'}</button>
         </footer>
       </form>

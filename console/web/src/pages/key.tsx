@@ -18,6 +18,8 @@ export function About({ name, revision, back, changed }: { name: Bytes, revision
   const title = <Key text={show(name)} />
   // If the key is deleted while the panel is open, keep showing its last value and the action's result.
   const last = useRef<Entry | undefined>(undefined)
+  // The Restore dialog is kept here, because the panel's content is replaced when the key comes into existence.
+  const [restoring, setRestoring] = useState<Entry>()
   if (!polled.data) {
     return (
       <Aside title={title} back={back}>
@@ -35,15 +37,16 @@ export function About({ name, revision, back, changed }: { name: Bytes, revision
       {polled.error !== undefined && <Notice tone="warn" title={explain(polled.error)} />}
       {!entry && <Empty>{revision === '0' ? last.current ? 'The key was deleted. This is its last value.' : 'This key does not exist.' : 'This key did not exist at this revision.'}</Empty>}
       {last.current
-        ? <Found entry={last.current} gone={!entry} old={revision !== '0'} changed={refresh} />
-        : <Past name={name} newest="" changed={refresh} />}
+        ? <Found entry={last.current} gone={!entry} old={revision !== '0'} restore={setRestoring} changed={refresh} />
+        : <Past name={name} newest="" restore={setRestoring} />}
+      {restoring && <Restore entry={restoring} close={() => { setRestoring(undefined); refresh() }} />}
     </Aside>
   )
 }
 
-function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old: boolean, changed: () => void }) {
+function Found({ entry, gone, old, restore, changed }: { entry: Entry, gone: boolean, old: boolean, restore: (entry: Entry) => void, changed: () => void }) {
   // A dialog acts on the version that was shown when it opened. The poll keeps replacing `entry`.
-  const [deed, setDeed] = useState<{ kind: 'edit' | 'delete' | 'restore', entry: Entry }>()
+  const [deed, setDeed] = useState<{ kind: 'edit' | 'delete', entry: Entry }>()
   const [tab, setTab] = useState<'value' | 'history'>('value')
   const close = () => { setDeed(undefined); changed() }
   return (
@@ -58,10 +61,10 @@ function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old
           <button key={one} type="button" role="tab" aria-selected={tab === one} onClick={() => setTab(one)}>{one === 'value' ? 'Value' : 'History'}</button>
         ))}
       </div>
-      {tab === 'value' ? <Value value={entry.value} /> : <Past name={entry.key} newest={gone ? '' : entry.modified} changed={changed} />}
+      {tab === 'value' ? <Value value={entry.value} /> : <Past name={entry.key} newest={gone ? '' : entry.modified} restore={restore} />}
       <div class="deeds">
         {old || gone
-          ? <button type="button" onClick={() => setDeed({ kind: 'restore', entry })}>Restore this value</button>
+          ? <button type="button" onClick={() => restore(entry)}>Restore this value</button>
           : (
             <>
               {!isKubernetes(entry.value) && <button type="button" onClick={() => setDeed({ kind: 'edit', entry })}>Edit</button>}
@@ -70,8 +73,7 @@ function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old
             )}
       </div>
       {deed?.kind === 'edit' && <Edit entry={deed.entry} close={close} />}
-      {deed?.kind === 'restore' && <Restore entry={deed.entry} close={close} />}
-      {deed?.kind === 'delete' && <Delete entry={deed.entry} undo={() => setDeed({ ...deed, kind: 'restore' })} close={close} />}
+      {deed?.kind === 'delete' && <Delete entry={deed.entry} undo={() => { setDeed(undefined); restore(deed.entry) }} close={close} />}
     </>
   )
 }
@@ -121,13 +123,12 @@ export function Value({ value }: { value: Bytes }) {
 }
 
 /** Past lists a key's versions, each with its writer and its diff. It reloads when `newest` changes. */
-function Past({ name, newest, changed }: { name: Bytes, newest: string, changed: () => void }) {
+function Past({ name, newest, restore }: { name: Bytes, newest: string, restore: (entry: Entry) => void }) {
   const [listed, setListed] = useState<{ of: string, all: Version[], next: string | undefined }>()
   const [asked, setAsked] = useState(1)
   const [busy, setBusy] = useState(true)
   const [error, setError] = useState<unknown>()
   const [chosen, setChosen] = useState<string>()
-  const [back, setBack] = useState<Entry>()
   useEffect(() => {
     const asking = new AbortController()
     const known = listed?.of === newest ? listed : undefined
@@ -155,7 +156,7 @@ function Past({ name, newest, changed }: { name: Bytes, newest: string, changed:
               {open === one.modified && (
                 <div class="version">
                   <VersionView version={one} before={before} />
-                  {i > 0 && !one.deleted && <button type="button" onClick={() => setBack(one)}>Restore this value</button>}
+                  {i > 0 && !one.deleted && <button type="button" onClick={() => restore(one)}>Restore this value</button>}
                 </div>
               )}
             </li>
@@ -166,7 +167,6 @@ function Past({ name, newest, changed }: { name: Bytes, newest: string, changed:
       {error !== undefined && <Notice tone="bad" title={explain(error)} />}
       {!busy && listed?.next && <button type="button" onClick={() => setAsked(asked + 1)}>Load older versions</button>}
       {!busy && !listed?.next && all.length > 0 && all.at(-1)?.version !== '1' && <p class="faint">Older versions are outside the retention window.</p>}
-      {back && <Restore entry={back} close={() => { setBack(undefined); changed() }} />}
     </div>
   )
 }

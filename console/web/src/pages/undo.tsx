@@ -60,6 +60,8 @@ export function Undo({ prefix, chosen, revision, only, close }: { prefix: Bytes,
     const plan = await planUndo(request)
     setPlanned({ request: { ...request, until: plan.until ?? '0' }, plan })
     setProgress(undefined)
+    // The dialog describes the plan from the form, which the user may have changed while waiting.
+    setChoice(choice)
   }
   const { key } = choice.oneKey ? typedKey(choice.key) : {}
   const to = Number(readNumber(choice.revision)) > 0 ? readNumber(choice.revision) : undefined
@@ -233,9 +235,12 @@ function Example({ of }: { of: UndoDifference }) {
 }
 
 function Written({ progress }: { progress: UndoProgress }) {
+  if (progress.done && !Number(progress.total) && !progress.left?.length) {
+    return <Notice tone="plain" title="Nothing was left to write.">An earlier attempt or another client may have undone these changes already.</Notice>
+  }
   return (
     <>
-      <Notice tone={progress.done ? 'good' : 'plain'} title={`${count(progress.written)} of ${many(Number(progress.total ?? 0), 'key')} written${progress.done ? '' : ' so far'}.`} />
+      <Notice tone={!progress.done ? 'plain' : progress.left?.length ? 'warn' : 'good'} title={`${count(progress.written)} of ${many(Number(progress.total ?? 0), 'key')} written${progress.done ? '' : ' so far'}.`} />
       {progress.left?.map(one => <p key={one.key}>Skipped: <Key text={show(fromBase64(one.key))} />, {printable(one.left ?? '')}</p>)}
     </>
   )
