@@ -240,7 +240,7 @@ function Written({ progress }: { progress: UndoProgress }) {
   }
   return (
     <>
-      <Notice tone={!progress.done ? 'plain' : progress.left?.length ? 'warn' : 'good'} title={`${count(progress.written)} of ${many(Number(progress.total ?? 0), 'key')} written${progress.done ? '' : ' so far'}.`} />
+      <Notice tone={progress.done ? 'good' : 'plain'} title={`${count(progress.written)} of ${many(Number(progress.total ?? 0), 'key')} written${progress.done ? '' : ' so far'}.`} />
       {progress.left?.map(one => <p key={one.key}>Skipped: <Key text={show(fromBase64(one.key))} />, {printable(one.left ?? '')}</p>)}
     </>
   )
