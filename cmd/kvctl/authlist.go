@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -51,5 +52,37 @@ func escapeNameLists(root *cobra.Command, global *command.GlobalFlags) {
 			}
 			return err
 		}
+	}
+}
+
+// addUserDetailJSON makes `user get --detail -w json` print the user and then each of its roles,
+// one per line. etcdctl prints the user as text in every format.
+func addUserDetailJSON(root *cobra.Command, global *command.GlobalFlags) {
+	get, _, _ := root.Find([]string{"user", "get"})
+	etcdctl := get.RunE
+	get.RunE = func(cmd *cobra.Command, args []string) error {
+		if detail, _ := cmd.Flags().GetBool("detail"); !detail || len(args) != 1 || !cli.WantsJSON(cmd) {
+			return etcdctl(cmd, args)
+		}
+		return cli.WithFormat(cmd, global, func(ctx context.Context, client *clientv3.Client, _ bool) error {
+			user, err := client.UserGet(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			lines := json.NewEncoder(cmd.OutOrStdout())
+			if err := lines.Encode(user); err != nil {
+				return err
+			}
+			for _, name := range user.Roles {
+				role, err := client.RoleGet(ctx, name)
+				if err != nil {
+					return err
+				}
+				if err := lines.Encode(role); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 	}
 }

@@ -84,6 +84,7 @@ func TestCommandsPrintOnlyJSONAndAcceptPathsAndDurations(t *testing.T) {
 		{"support-bundle --cpu-profile-seconds 0s", "message"}, {"tenant export", `{"tenants":[]}`}, {"tenant list", "tenants"},
 		{"context set c", "message"}, {"context list", `"name":"c"`}, {"context delete c", "message"},
 		{"role add root", "header"}, {"user add root:all", "header"}, {"user grant-role root root", "header"}, {"user list", "users"},
+		{"user get root", `"roles":["root"]`}, {"user get root --detail", `"permType":2`},
 		{"auth enable", "has succeeded"}, {"auth disable --user root:all", "has succeeded"}, {"auth status", "header"},
 	} {
 		out, errs, code := kvctlProcess(t, "", slices.Concat(endpoints, strings.Fields(step.line))...)

@@ -79,6 +79,7 @@ func newRoot() *cobra.Command {
 	healthcmd.AddLeaseStatus(root, global)
 	addAuthApply(root, global)
 	escapeNameLists(root, global)
+	addUserDetailJSON(root, global)
 	trackOperations(root)
 	cli.AcceptDurations(root)
 	keepAbbreviation(root)
@@ -130,12 +131,14 @@ func newLeaseCommand() *cobra.Command {
 	return lease
 }
 
-// rename replaces "etcdctl" with "kvctl" in the help texts of all subcommands. Links to
-// etcdctl's manual stay as they are.
+// renamer replaces "etcdctl" with "kvctl", except in links to etcdctl's manual.
+var renamer = strings.NewReplacer("/etcdctl/", "/etcdctl/", "etcdctl", cli.Name)
+
+// rename applies renamer to the help texts of all subcommands.
 func rename(parent *cobra.Command) {
 	for _, cmd := range parent.Commands() {
 		for _, text := range []*string{&cmd.Short, &cmd.Long, &cmd.Example} {
-			*text = strings.NewReplacer("/etcdctl/", "/etcdctl/", "etcdctl", cli.Name).Replace(*text)
+			*text = renamer.Replace(*text)
 		}
 		rename(cmd)
 	}
