@@ -33,14 +33,16 @@ type background struct {
 	engine *Engine
 	// busySince is when the current backlog of work began.
 	busySince time.Time
-	poke      chan struct{}
-	ctx       context.Context
-	cancel    context.CancelFunc
-	wg        sync.WaitGroup
+	// poke is signaled when the memtables exceed their budget, and compacted when a store's
+	// compaction revision has risen. A physical compaction waits for the work that follows.
+	poke, compacted chan struct{}
+	ctx             context.Context
+	cancel          context.CancelFunc
+	wg              sync.WaitGroup
 }
 
 func newKeeper(e *Engine) *background {
-	k := &background{engine: e, poke: make(chan struct{}, 1)}
+	k := &background{engine: e, poke: make(chan struct{}, 1), compacted: make(chan struct{}, 1)}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
@@ -58,7 +60,7 @@ func (k *background) stop() {
 }
 
 func (k *background) run() {
-	for round := 0; k.rest(idleCheckInterval); round++ {
+	for round := 0; k.rest(idleCheckInterval, k.compacted); round++ {
 		k.busySince = time.Now()
 		for busy := true; busy; {
 			busy = false
@@ -83,16 +85,16 @@ func (k *background) work(s *Store) (more, ok bool) {
 	for again := true; again && s.needsWork(); again = s.hasGCGroup() {
 		began := time.Now()
 		more = k.step(s)
-		if !k.rest(maintenancePace(time.Since(k.busySince)).Rest(time.Since(began))) {
+		if !k.rest(maintenancePace(time.Since(k.busySince)).Rest(time.Since(began)), nil) {
 			return more, false
 		}
 	}
 	return more, true
 }
 
-// rest waits for d, and meanwhile starts flushes if the memtable budget is exceeded. It returns
-// false on shutdown.
-func (k *background) rest(d time.Duration) bool {
+// rest waits for d or for a signal on wake, and meanwhile starts flushes if the memtable budget is
+// exceeded. It returns false on shutdown.
+func (k *background) rest(d time.Duration, wake <-chan struct{}) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	for {
@@ -101,6 +103,8 @@ func (k *background) rest(d time.Duration) bool {
 			return false
 		case <-k.poke:
 			k.engine.flushLargest()
+		case <-wake:
+			return true
 		case <-t.C:
 			return true
 		}
@@ -159,10 +163,7 @@ func (s *Store) hasGCGroup() bool {
 // addUnflushed adds n to the number of bytes in memtables. n is negative when they are flushed.
 func (e *Engine) addUnflushed(n int64) {
 	if e.unflushed.Add(n) > e.opts.MemtableBudget && n > 0 {
-		select {
-		case e.keeper.poke <- struct{}{}:
-		default:
-		}
+		syncutil.Wake(e.keeper.poke)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -274,4 +275,20 @@ func TestHeapUsagePerOpenStoreStaysBelowLimit(t *testing.T) {
 	each := (heap() - before) / n
 	t.Logf("%d bytes of heap per store", each)
 	require.Less(t, each, int64(700<<10))
+}
+
+// A physical compaction waits for garbage collection, which must not wait for the next idle check.
+func TestGarbageCollectionStartsWithTheCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, err := NewEngine(EngineOptions{FS: vfs.NewMem()})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, e.Close()) }()
+		s := openStore(t, e, "db")
+		fill(t, s, 10)
+		b := s.NewBatch()
+		b.SetCompactRevision(s.LastRevision())
+		require.NoError(t, b.Commit())
+		synctest.Wait()
+		require.Equal(t, s.LastRevision(), s.CollectedRevision())
+	})
 }

@@ -335,8 +335,8 @@ func blobGarbage(m *pebble.Metrics) float64 {
 
 // await blocks until the condition is true.
 func (g *generation) await(ctx context.Context, met func() bool) error {
-	for !met() {
-		timeutil.Sleep(ctx, reclaimPoll)
+	for delay := timeutil.NewBackoff(time.Millisecond, reclaimPoll); !met(); {
+		delay.Wait(ctx)
 		if err := errors.Join(ctx.Err(), g.store.Damage()); err != nil {
 			return err
 		}

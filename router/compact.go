@@ -8,9 +8,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
-// collectedPoll is how often a physical compaction checks whether garbage collection has finished.
+// collectedPoll is the longest pause between a physical compaction's checks of garbage collection.
 const collectedPoll = 20 * time.Millisecond
 
 // Compact raises the compaction revision of the cluster. If req.Physical is set, it waits until
@@ -69,11 +71,9 @@ func (r *Router) compactNothing(ctx context.Context, rev int64) (*pb.CompactionR
 }
 
 func (r *Router) awaitCollected(ctx context.Context, rev int64) error {
-	tick := time.NewTicker(collectedPoll)
-	defer tick.Stop()
-	for r.cfg.Replicas.CollectedRevision() < rev {
+	for delay := timeutil.NewBackoff(time.Millisecond, collectedPoll); r.cfg.Replicas.CollectedRevision() < rev; {
 		select {
-		case <-tick.C:
+		case <-time.After(delay.Next()):
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-r.tasks.ctx.Done():
