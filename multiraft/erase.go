@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
-// truncatePoll is how often TruncateLog checks whether Dragonboat has truncated the log.
+// truncatePoll is the longest pause between checks whether Dragonboat has truncated the log.
 const truncatePoll = 10 * time.Millisecond
 
 // TruncateLog removes the entries before the given index from the log of the local replica. The
@@ -37,8 +37,11 @@ func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) er
 			return fmt.Errorf("take a snapshot: %w", err)
 		}
 	}
-	for !truncated() {
-		if !timeutil.Sleep(ctx, truncatePoll) {
+	for delay := timeutil.NewBackoff(time.Millisecond, truncatePoll); !truncated(); {
+		// Dragonboat truncates the log in the replica's next step, which is far off for an idle
+		// one. This request causes a step even if it is rejected.
+		_, _ = h.nh.RequestCompaction(shard, r.id)
+		if !delay.Wait(ctx) {
 			return ctx.Err()
 		}
 	}

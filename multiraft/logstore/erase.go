@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/internal/timeutil"
 )
 
-// erasePoll is how long Erase gives Pebble to delete obsolete files before it checks again.
+// erasePoll is the longest pause between checks whether Pebble has deleted obsolete files.
 const erasePoll = 10 * time.Millisecond
 
 // Erase rewrites or deletes every file that holds an entry that was removed before the call:
@@ -45,8 +45,8 @@ func (s *Store) Erase(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("rewrite tables: %w", err)
 	}
-	for s.db.Metrics().Table.ObsoleteCount > 0 {
-		if !timeutil.Sleep(ctx, erasePoll) {
+	for delay := timeutil.NewBackoff(time.Millisecond, erasePoll); s.db.Metrics().Table.ObsoleteCount > 0; {
+		if !delay.Wait(ctx) {
 			return ctx.Err()
 		}
 	}

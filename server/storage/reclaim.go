@@ -102,8 +102,9 @@ func (s *Storage) freeDiscarded(ctx context.Context) error {
 // awaitFloor waits until the local replicas have been compacted up to the cluster's oldest retained
 // revision, or until ctx ends.
 func (s *Storage) awaitFloor(ctx context.Context) {
+	delay := timeutil.NewBackoff(time.Millisecond, floorPoll)
 	for floor := s.c.Placement.View().HistoryFloor(); ctx.Err() == nil && !s.compactedTo(floor); {
-		timeutil.Sleep(ctx, floorPoll)
+		delay.Wait(ctx)
 	}
 }
 
