@@ -72,10 +72,25 @@ func (a *authorizer) call(ctx context.Context, p *feature.Permission, req any, h
 	return resp, nil
 }
 
-// confirmedUser admits any authenticated user, after confirming with the sequencer that this
-// member's users and roles are current. Lease queries use it as a preliminary check. Their key
-// permissions are checked later, once the response shows which keys are involved.
-var confirmedUser = &feature.Permission{Check: feature.AnyUser.Check, Confirm: true}
+// queryLeases runs a lease query for any authenticated user. Only the response shows which keys are
+// involved, so it is withheld unless the caller then passes mayRead, with users and roles that the
+// sequencer has confirmed.
+func (a *authorizer) queryLeases(ctx context.Context, req any, handler grpc.UnaryHandler, mayRead func(*auth.Caller, any) error) (any, error) {
+	resp, err := a.call(ctx, feature.AnyUser, req, handler)
+	if err != nil {
+		return nil, err
+	}
+	check := func(c *auth.Caller) error {
+		if err := c.User(); err != nil {
+			return err
+		}
+		return mayRead(c, resp)
+	}
+	if err := a.Auth.RunConfirmed(ctx, check, doNothing); err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
 
 // leaseCheck returns a permission check that passes if the caller may write all keys that are
 // attached to the lease.
@@ -104,34 +119,22 @@ func (a *authorizer) timeToLive(ctx context.Context, m *pb.LeaseTimeToLiveReques
 	if a.Auth.Off() && !m.Keys {
 		return handler(ctx, m)
 	}
-	if resp, err = a.call(ctx, confirmedUser, m, handler); err != nil {
-		return nil, err
-	}
-	if result, ok := resp.(*pb.LeaseTimeToLiveResponse); ok && len(result.Keys) > 0 {
-		check := func(c *auth.Caller) error { return c.ReadAll(result.Keys) }
-		if err := a.Auth.RunConfirmed(ctx, check, doNothing); err != nil {
-			return nil, err
-		}
-	}
-	return resp, nil
+	return a.queryLeases(ctx, m, handler, func(c *auth.Caller, resp any) error {
+		result, _ := resp.(*pb.LeaseTimeToLiveResponse)
+		return c.ReadAll(result.GetKeys())
+	})
 }
 
 // leases serves LeaseLeases. As in etcd, the caller must have read permission for the keys attached
 // to every lease.
 func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handler grpc.UnaryHandler) (resp any, err error) {
-	if resp, err = a.call(ctx, confirmedUser, m, handler); err != nil {
-		return nil, err
-	}
-	result, ok := resp.(*pb.LeaseLeasesResponse)
-	if !ok {
-		return resp, nil
-	}
-	check := func(c *auth.Caller) error {
+	return a.queryLeases(ctx, m, handler, func(c *auth.Caller, resp any) error {
 		keys := a.Auth.KeysOf(ctx)
 		if keys == nil || c.Root() == nil {
 			return nil
 		}
-		for _, l := range result.Leases {
+		result, _ := resp.(*pb.LeaseLeasesResponse)
+		for _, l := range result.GetLeases() {
 			attached, err := keys(l.ID)
 			if err != nil {
 				return err
@@ -141,11 +144,7 @@ func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handl
 			}
 		}
 		return nil
-	}
-	if err := a.Auth.RunConfirmed(ctx, check, doNothing); err != nil {
-		return nil, err
-	}
-	return resp, nil
+	})
 }
 
 func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {

@@ -44,8 +44,8 @@ type Leases interface {
 	Grant(ctx context.Context, id, ttl int64) (lease.Info, error)
 	KeepAlive(ctx context.Context, id int64) (lease.Info, error)
 	Describe(ctx context.Context, id int64) (lease.Info, error)
-	Keys(ctx context.Context, id int64) ([][]byte, error)
-	List(ctx context.Context) (all []lease.Info, revision int64, err error)
+	KeysOf(ctx context.Context, info lease.Info) ([][]byte, error)
+	List(ctx context.Context) (all []lease.Info, at lease.Info, err error)
 	Revoke(ctx context.Context, id int64) (revision int64, err error)
 }
 

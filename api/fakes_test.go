@@ -545,11 +545,13 @@ func (noLeases) Describe(context.Context, int64) (lease.Info, error) {
 	return lease.Info{}, rpctypes.ErrGRPCLeaseNotFound
 }
 
-func (noLeases) Keys(context.Context, int64) ([][]byte, error) {
+func (noLeases) KeysOf(context.Context, lease.Info) ([][]byte, error) {
 	return nil, rpctypes.ErrGRPCLeaseNotFound
 }
 
-func (noLeases) List(context.Context) ([]lease.Info, int64, error) { return nil, 20, nil }
+func (noLeases) List(context.Context) ([]lease.Info, lease.Info, error) {
+	return nil, lease.Info{Revision: 20}, nil
+}
 
 func (noLeases) Revoke(context.Context, int64) (int64, error) {
 	return 0, rpctypes.ErrGRPCLeaseNotFound

@@ -75,7 +75,7 @@ func (s *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 	l, err := s.leases.Describe(ctx, req.ID)
 	var keys [][]byte
 	if err == nil && req.Keys {
-		keys, err = s.leases.Keys(ctx, req.ID)
+		keys, err = s.leases.KeysOf(ctx, l)
 	}
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
@@ -98,11 +98,11 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesReques
 		return nil, err
 	}
 	defer turn.Release()
-	all, revision, err := s.leases.List(ctx)
+	all, at, err := s.leases.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.LeaseLeasesResponse{Header: s.header(revision), Leases: make([]*pb.LeaseStatus, len(all))}
+	resp := &pb.LeaseLeasesResponse{Header: s.header(at.Revision), Leases: make([]*pb.LeaseStatus, len(all))}
 	for i, l := range all {
 		resp.Leases[i] = &pb.LeaseStatus{ID: l.ID}
 	}

@@ -114,8 +114,8 @@ type Info struct {
 	// Revision is a cluster revision that was current at some time during the call that returned
 	// this Info.
 	Revision int64
-	// Fenced is set by KeepAlive and Describe, even with an error, if the sequencer knew of a
-	// migration's fence or cutover.
+	// Fenced is set if the sequencer knew of a migration's fence or cutover. KeepAlive and Describe
+	// set it even with an error.
 	Fenced bool
 	// spans are the key ranges that may contain attached keys.
 	spans    []*kvdpb.LeaseSpan
@@ -206,8 +206,13 @@ func (m *Manager) Keys(ctx context.Context, id int64) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return m.KeysOf(ctx, info)
+}
+
+// KeysOf is like Keys, for a lease that Describe has just returned.
+func (m *Manager) KeysOf(ctx context.Context, info Info) ([][]byte, error) {
 	var encoded [][]byte
-	err = m.pages(ctx, info, false, func(page *kvdpb.LeaseAnswer) bool {
+	err := m.pages(ctx, info, false, func(page *kvdpb.LeaseAnswer) bool {
 		encoded = append(encoded, page.Keys...)
 		return true
 	})
@@ -223,32 +228,32 @@ func (m *Manager) Keys(ctx context.Context, id int64) ([][]byte, error) {
 	return keys, nil
 }
 
-// List returns all leases in order of expiry, as etcd does, and the current revision.
-func (m *Manager) List(ctx context.Context) (all []Info, revision int64, err error) {
+// List returns all leases in order of expiry, as etcd does. Of at, it sets Revision and Fenced.
+func (m *Manager) List(ctx context.Context) (all []Info, at Info, err error) {
 	span := keyspace.Leases()
-	for at, after := span.Start, []byte(nil); span.Contains(at); {
-		answer, _, err := m.cfg.Router.Lease(ctx, at, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_List{List: &kvdpb.LeaseList{After: after}}})
+	for next, after := span.Start, []byte(nil); span.Contains(next); {
+		answer, _, err := m.cfg.Router.Lease(ctx, next, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_List{List: &kvdpb.LeaseList{After: after}}})
 		if err != nil {
-			return nil, 0, err
+			return nil, Info{}, err
 		}
-		revision = max(revision, answer.Revision)
+		at.Revision, at.Fenced = max(at.Revision, answer.Revision), at.Fenced || answer.Fenced
 		for _, l := range answer.Leases {
 			all = append(all, Info{ID: l.GetRecord().GetId(), TTL: l.GetRecord().GetTtl(),
 				Remaining: time.Duration(l.RemainingMs) * time.Millisecond, Revision: answer.Revision})
 		}
 		if answer.More && len(answer.Leases) > 0 {
 			after = keyspace.Lease(answer.Leases[len(answer.Leases)-1].GetRecord().GetId())
-			at = keyspace.Key(after).End
+			next = keyspace.Key(after).End
 			continue
 		}
-		if at = bytes.Clone(answer.End); len(at) == 0 {
-			return nil, 0, errors.New("list of leases without an end")
+		if next = bytes.Clone(answer.End); len(next) == 0 {
+			return nil, Info{}, errors.New("list of leases without an end")
 		}
 	}
 	slices.SortFunc(all, func(a, b Info) int {
 		return cmp.Or(cmp.Compare(a.Remaining, b.Remaining), cmp.Compare(uint64(a.ID), uint64(b.ID)))
 	})
-	return all, revision, nil
+	return all, at, nil
 }
 
 // Register adds span to the record of lease id. Keys can be attached to a lease only within its

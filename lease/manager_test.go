@@ -89,9 +89,9 @@ func TestListReturnsLeasesOfAllShardsInExpiryOrder(t *testing.T) {
 	}
 	_, err := f.m.Grant(t.Context(), -5, 1000)
 	require.NoError(t, err)
-	all, revision, err := f.m.List(t.Context())
+	all, at, err := f.m.List(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, int64(1), revision)
+	require.Equal(t, Info{Revision: 1}, at)
 	require.Len(t, all, 31)
 	seen := map[int64]bool{}
 	for i, l := range all {

@@ -33,7 +33,7 @@ const (
 
 // Leases lists the leases of the cluster. *lease.Manager implements it.
 type Leases interface {
-	List(ctx context.Context) (all []lease.Info, revision int64, err error)
+	List(ctx context.Context) (all []lease.Info, at lease.Info, err error)
 	Keys(ctx context.Context, id int64) ([][]byte, error)
 }
 

@@ -36,7 +36,7 @@ type Router interface {
 
 // Leases lists the leases of the cluster. *lease.Manager implements it.
 type Leases interface {
-	List(ctx context.Context) (all []lease.Info, revision int64, err error)
+	List(ctx context.Context) (all []lease.Info, at lease.Info, err error)
 }
 
 type undoServer struct {

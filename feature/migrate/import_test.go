@@ -54,7 +54,7 @@ func newTenant(t *testing.T, restoring bool) *tenant {
 		Send: func(context.Context, *kvdpb.HistoryRequest) ([]*kvdpb.HistoryAnswer, error) {
 			return nil, f.step("write")
 		},
-		Leases: func(context.Context) ([]lease.Info, int64, error) { return nil, 0, nil },
+		Leases: func(context.Context) ([]lease.Info, lease.Info, error) { return nil, lease.Info{}, nil },
 	}}
 	n.Standby.cfg.Admission = &admission.Control{Memory: n.budget}
 	n.Standby.cfg.Secret = func() ([]byte, error) { return make([]byte, authstate.SecretBytes), nil }

@@ -55,11 +55,11 @@ func (l *Leases) Describe(ctx context.Context, id int64) (lease.Info, error) {
 }
 
 // List implements api.Leases.
-func (l *Leases) List(ctx context.Context) (all []lease.Info, revision int64, err error) {
-	if err := l.checkRead(ctx, true); err != nil { // the list does not show the sequencer's alarms
-		return nil, 0, err
+func (l *Leases) List(ctx context.Context) (all []lease.Info, at lease.Info, err error) {
+	if all, at, err = l.Manager.List(ctx); err == nil {
+		err = l.checkRead(ctx, at.Fenced)
 	}
-	return l.Manager.List(ctx)
+	return all, at, err
 }
 
 // checkFence fails if a migration has blocked this cluster's writes with the fence alarm. If this

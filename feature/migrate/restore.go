@@ -27,7 +27,7 @@ type Restorer struct {
 	Standby *Standby
 	// Send is router.Router.SendHistory, and Leases is lease.Manager.List.
 	Send   func(context.Context, *kvdpb.HistoryRequest) ([]*kvdpb.HistoryAnswer, error)
-	Leases func(context.Context) ([]lease.Info, int64, error)
+	Leases func(context.Context) ([]lease.Info, lease.Info, error)
 }
 
 // Begin implements kvdpb.RestoreAdminServer.

@@ -315,4 +315,12 @@ func bypassAuthAtOutdatedGateway(s *spread) {
 		_, err = root.KeepAliveOnce(ctx, lease.id)
 		return err
 	})
+	list := within(time.Second, func(ctx context.Context) error { _, err := outdated.cli.Leases(ctx); return err })
+	keys := within(time.Second, func(ctx context.Context) error {
+		_, err := outdated.cli.TimeToLive(ctx, lease.id, clientv3.WithAttachedKeys())
+		return err
+	})
+	if list == nil || keys == nil {
+		s.Fail("an anonymous client can query leases: the list returns %v, and the keys %v", list, keys)
+	}
 }

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -51,6 +52,15 @@ var timedOperations = []timedOperation{
 	{"first put with a lease in another shard", 4, 4, timedFirstPut(firstShardKey)},
 	{"revocation", 3, 3, timedRevocation(secondShardKey)},
 	{"revocation in another shard", 7, 7, timedRevocation(firstShardKey)},
+}
+
+// timedQueries are only counted with three members. With more, each of their steps takes one more
+// round trip through a follower.
+var timedQueries = []timedOperation{
+	{"list of leases", 2, 2, func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+		return func() error { _, err := cli.Leases(ctx); return err }, nil
+	}},
+	{"keys of a lease", 4, 3, timedLeaseKeys},
 }
 
 var putInBothShards = clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(firstShardKey, "v"), clientv3.OpPut(secondShardKey, "v")}, nil)
@@ -104,6 +114,14 @@ func timedFirstPut(key string) preparation {
 	}
 }
 
+func timedLeaseKeys(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+	lease, err := cli.Grant(ctx, 3600)
+	if err == nil {
+		_, err = cli.Put(ctx, secondShardKey, "v", clientv3.WithLease(lease.ID))
+	}
+	return func() error { _, err := cli.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys()); return err }, err
+}
+
 func timedRevocation(key string) preparation {
 	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		lease, err := cli.Grant(ctx, 3600)
@@ -152,7 +170,11 @@ func (s *spread) do(via *member, op clientv3.Op) (resp clientv3.OpResponse) {
 func countRoundTrips(s *spread) {
 	owner := s.delayLinks()
 	defer s.stopWorking()
-	for _, o := range timedOperations {
+	operations := timedOperations
+	if len(s.members) == 3 {
+		operations = slices.Concat(operations, timedQueries)
+	}
+	for _, o := range operations {
 		for hops, via := range []*member{owner, s.others(owner)[0]} {
 			fastest := s.timeFastest(o, via)
 			s.Note("%s through %s: %v", o.name, via.Name, fastest)
