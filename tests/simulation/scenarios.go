@@ -83,6 +83,8 @@ var scenarios = []scenario{
 	{name: "suspended-leader", members: 3, shards: 2, together: true, story: suspendLeader},
 	{name: "late-votes", members: 3, shards: 2, together: true, story: delayVotesOfReplacedLeader},
 	{name: "minority-votes", members: 3, shards: 1, together: true, story: voteInMinorityAfterGrowth},
+	{name: "non-voter-votes", members: 7, shards: 2, together: true, story: voteWithoutRight},
+	{name: "restarted-voter", members: 3, shards: 2, together: true, story: voteAfterRestart},
 	{name: "late-confirmed-write", members: 5, shards: 1, together: true, story: delayConfirmedWrite},
 	{name: "clock-rates", members: 3, shards: 2, together: true, story: replaceLeadersWithWrongClocks},
 	{name: "failover-times", members: 3, shards: 3, together: true, story: timeFailovers},

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -114,6 +115,66 @@ func voteInMinorityAfterGrowth(s *spread) {
 	s.heal()
 	s.working.Wait()
 	s.awaitService(s.members[:s.initialMembers])
+}
+
+// voteWithoutRight separates the leader, one of the other four voters and both non-voting members
+// from the rest. They are a majority of the members, but not of the voters.
+func voteWithoutRight(s *spread) {
+	s.awaitService(s.members)
+	ids := map[*member]uint64{}
+	for _, m := range s.members {
+		ids[m] = s.memberID(m)
+	}
+	// The five initial members with the lowest IDs vote, and the first three hold the first shard.
+	byID := slices.SortedFunc(slices.Values(s.members), func(a, b *member) int { return cmp.Compare(ids[a], ids[b]) })
+	majority, minority := byID[:3], byID[3:]
+	leader := minority[0]
+	s.eventually("the sequencer is in the minority", func(ctx context.Context) error {
+		_, err := s.awaitLeader().cli.MoveLeader(ctx, ids[leader])
+		return err
+	})
+	s.get(leader, firstShardKey)
+	s.expectNoStaleRevision(leader, 1)
+	s.working.Wait()
+	s.Note("FAULT %s, another voter and the non-voting members are suspended and cut off", leader.Name)
+	for _, m := range minority {
+		m.Suspend()
+		s.setLinks(m, majority, cut, cut)
+	}
+	s.expectNoStaleRevision(leader, s.putEventually(majority[0], "new"))
+	for _, m := range minority {
+		m.Resume()
+	}
+	time.Sleep(time.Second)
+	s.heal()
+	s.working.Wait()
+	s.awaitService(s.members)
+}
+
+// voteAfterRestart restarts a member that has helped to replace the leader. Only its disk tells it
+// of the new term when the former leader asks for its vote.
+func voteAfterRestart(s *spread) {
+	s.awaitService(s.members)
+	leader := s.awaitSoleOwner()
+	voter, other := s.others(leader)[0], s.others(leader)[1]
+	s.get(leader, firstShardKey)
+	s.Note("FAULT %s is suspended and cut off", leader.Name)
+	leader.Suspend()
+	s.setLinks(leader, s.others(leader), cut, cut)
+	revision := s.putEventually(other, "new")
+	s.Note("FAULT %s is killed, and %s restarts without Raft connections", other.Name, voter.Name)
+	other.Kill()
+	voter.PowerOff()
+	s.setLinks(leader, s.others(leader), stalled(whole.RaftConns), stalled(whole.RaftConns))
+	voter.Start()
+	time.Sleep(time.Second)
+	leader.Resume()
+	time.Sleep(1050 * time.Millisecond) // the handshake with a restarted member waits for witnesses
+	s.expectNoStaleRevision(leader, revision)
+	time.Sleep(time.Second)
+	s.heal()
+	s.working.Wait()
+	s.awaitService(s.members)
 }
 
 // delayConfirmedWrite keeps a confirmed write waiting for its latch while the sequencer is
