@@ -418,7 +418,7 @@ func withShardAdmin(c *Config, status health.ServiceSources, operations admin.Sh
 			Alive: func(uint64) bool { return true },
 		}),
 		health.NewService(status),
-		diagnostics.NewService(nil, c.Leases, nil, nil),
+		diagnostics.NewService(nil, noLeases{}, nil, nil),
 		admin.NewLimitService(nil, nil),
 	}
 }
@@ -543,6 +543,10 @@ func (noLeases) KeepAlive(context.Context, int64) (lease.Info, error) {
 
 func (noLeases) Describe(context.Context, int64) (lease.Info, error) {
 	return lease.Info{}, rpctypes.ErrGRPCLeaseNotFound
+}
+
+func (noLeases) Keys(context.Context, int64) ([][]byte, error) {
+	return nil, rpctypes.ErrGRPCLeaseNotFound
 }
 
 func (noLeases) KeysOf(context.Context, lease.Info) ([][]byte, error) {
