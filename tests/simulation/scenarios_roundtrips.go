@@ -114,20 +114,22 @@ func timedFirstPut(key string) preparation {
 	}
 }
 
-func timedLeaseKeys(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+func grantWithKey(ctx context.Context, cli *clientv3.Client, key string) (*clientv3.LeaseGrantResponse, error) {
 	lease, err := cli.Grant(ctx, 3600)
 	if err == nil {
-		_, err = cli.Put(ctx, secondShardKey, "v", clientv3.WithLease(lease.ID))
+		_, err = cli.Put(ctx, key, "v", clientv3.WithLease(lease.ID))
 	}
+	return lease, err
+}
+
+func timedLeaseKeys(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+	lease, err := grantWithKey(ctx, cli, secondShardKey)
 	return func() error { _, err := cli.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys()); return err }, err
 }
 
 func timedRevocation(key string) preparation {
 	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
-		lease, err := cli.Grant(ctx, 3600)
-		if err == nil {
-			_, err = cli.Put(ctx, key, "v", clientv3.WithLease(lease.ID))
-		}
+		lease, err := grantWithKey(ctx, cli, key)
 		return func() error { _, err := cli.Revoke(ctx, lease.ID); return err }, err
 	}
 }

@@ -102,12 +102,18 @@ func voteInMinorityAfterGrowth(s *spread) {
 	s.do(minority[1], clientv3.OpPut(firstShardKey, "old"))
 	s.get(minority[1], firstShardKey)
 	s.Note("FAULT %s and %s are suspended and cut off", minority[0].Name, minority[1].Name)
+	s.readInMinority(minority, func(revision int64) { s.expectNoStaleRead(minority[1], revision) })
+}
+
+// readInMinority suspends and cuts off some members while the others accept a put. It calls read
+// with that put's revision just before they resume, and then heals the cluster.
+func (s *spread) readInMinority(minority []*member, read func(revision int64)) {
 	majority := slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return slices.Contains(minority, m) })
 	for _, m := range minority {
 		m.Suspend()
 		s.setLinks(m, majority, cut, cut)
 	}
-	s.expectNoStaleRead(minority[1], s.putEventually(majority[0], "new"))
+	read(s.putEventually(majority[0], "new"))
 	for _, m := range minority {
 		m.Resume()
 	}
@@ -127,7 +133,7 @@ func voteWithoutRight(s *spread) {
 	}
 	// The five initial members with the lowest IDs vote, and the first three hold the first shard.
 	byID := slices.SortedFunc(slices.Values(s.members), func(a, b *member) int { return cmp.Compare(ids[a], ids[b]) })
-	majority, minority := byID[:3], byID[3:]
+	minority := byID[3:]
 	leader := minority[0]
 	s.eventually("the sequencer is in the minority", func(ctx context.Context) error {
 		_, err := s.awaitLeader().cli.MoveLeader(ctx, ids[leader])
@@ -137,18 +143,7 @@ func voteWithoutRight(s *spread) {
 	s.expectNoStaleRevision(leader, 1)
 	s.working.Wait()
 	s.Note("FAULT %s, another voter and the non-voting members are suspended and cut off", leader.Name)
-	for _, m := range minority {
-		m.Suspend()
-		s.setLinks(m, majority, cut, cut)
-	}
-	s.expectNoStaleRevision(leader, s.putEventually(majority[0], "new"))
-	for _, m := range minority {
-		m.Resume()
-	}
-	time.Sleep(time.Second)
-	s.heal()
-	s.working.Wait()
-	s.awaitService(s.members)
+	s.readInMinority(minority, func(revision int64) { s.expectNoStaleRevision(leader, revision) })
 }
 
 // voteAfterRestart restarts a member that has helped to replace the leader. Only its disk tells it
