@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Replica is the router's interface to a local replica.
@@ -146,6 +147,8 @@ type Config struct {
 	// replicas are complete (their resolved revision), for serializable reads. The default is 1 s.
 	// A negative value disables the refresh.
 	ResolveInterval time.Duration
+	// Level returns the cluster compatibility level.
+	Level func() version.Level
 	// AuthOff reports whether authentication is disabled, as far as this member knows. If it is
 	// enabled, requests are forwarded with the auth version from their context.
 	AuthOff func() bool

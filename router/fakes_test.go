@@ -35,6 +35,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -201,6 +202,7 @@ func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 		SequencerMember:  func() uint64 { return 0 },
 		SequencerClaimed: func(uint64, uint64) {},
 		RequestConn:      func(member uint64) (grpc.ClientConnInterface, error) { return m.router.cfg.Mesh.Conn(member) },
+		Level:            func() version.Level { return version.Newest },
 		AuthOff:          func() bool { return true },
 		Quarantined:      func(uint64) bool { return false },
 		Near:             func(*kvdpb.Descriptor) []uint64 { return nil },

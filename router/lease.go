@@ -21,15 +21,14 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	defer r.shardClient.putFlight(f)
 	bounded, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
 	defer cancel()
+	if id := call.GetKeepAlive(); id != 0 {
+		if answer := r.renewals.renew(bounded, key, id); answer != nil {
+			return answer, false, nil
+		}
+	}
 	for attempt := 0; ; {
 		d := r.shardClient.routes.lookup(key)
-		// The response may carry a revision even if the lease operation failed.
-		answer, err = callOwner(bounded, r.shardClient, d, attempt,
-			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
-			func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
-				call.Shard, call.Voter, call.VoteTerm = d.Shard, r.cfg.Member, r.cfg.Votes.Vote()
-				return kvdpb.NewLeasesClient(conn).Call(ctx, call)
-			})
+		answer, err = r.shardClient.tryLease(bounded, d, attempt, call)
 		if err == nil {
 			return answer, unsure, nil
 		}
@@ -46,6 +45,17 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 			return nil, unsure, clientError(err)
 		}
 	}
+}
+
+// tryLease makes one attempt at a lease call. The response may carry a revision even if the call
+// has failed.
+func (sc *shardClient) tryLease(ctx context.Context, d *kvdpb.Descriptor, attempt int, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+	return callOwner(ctx, sc, d, attempt,
+		func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(ctx, call) },
+		func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
+			call.Shard, call.Voter, call.VoteTerm = d.Shard, sc.cfg.Member, sc.cfg.Votes.Vote()
+			return kvdpb.NewLeasesClient(conn).Call(ctx, call)
+		})
 }
 
 // leaseServer serves the lease operations that other members forward.

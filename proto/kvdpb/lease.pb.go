@@ -265,6 +265,7 @@ type LeaseCall struct {
 	//	*LeaseCall_Inspect
 	//	*LeaseCall_Take
 	//	*LeaseCall_Checked
+	//	*LeaseCall_Renew
 	Step isLeaseCall_Step `protobuf_oneof:"step"`
 	// deleted is set with drop. It is the revision at which the lease's keys were deleted, or 0 if
 	// the lease had no keys.
@@ -430,6 +431,15 @@ func (x *LeaseCall) GetChecked() *LeaseCall {
 	return nil
 }
 
+func (x *LeaseCall) GetRenew() *LeaseRenew {
+	if x != nil {
+		if x, ok := x.Step.(*LeaseCall_Renew); ok {
+			return x.Renew
+		}
+	}
+	return nil
+}
+
 func (x *LeaseCall) GetDeleted() int64 {
 	if x != nil {
 		return x.Deleted
@@ -534,6 +544,12 @@ type LeaseCall_Checked struct {
 	Checked *LeaseCall `protobuf:"bytes,16,opt,name=checked,proto3,oneof"`
 }
 
+type LeaseCall_Renew struct {
+	// renew is a batch of keep-alives. The response lists the leases that were renewed, and omits
+	// those for which a keep_alive would wait or fail. Since level 11.
+	Renew *LeaseRenew `protobuf:"bytes,20,opt,name=renew,proto3,oneof"`
+}
+
 func (*LeaseCall_Grant) isLeaseCall_Step() {}
 
 func (*LeaseCall_KeepAlive) isLeaseCall_Step() {}
@@ -556,6 +572,52 @@ func (*LeaseCall_Take) isLeaseCall_Step() {}
 
 func (*LeaseCall_Checked) isLeaseCall_Step() {}
 
+func (*LeaseCall_Renew) isLeaseCall_Step() {}
+
+type LeaseRenew struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []int64                `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseRenew) Reset() {
+	*x = LeaseRenew{}
+	mi := &file_kvdpb_lease_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseRenew) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseRenew) ProtoMessage() {}
+
+func (x *LeaseRenew) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_lease_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseRenew.ProtoReflect.Descriptor instead.
+func (*LeaseRenew) Descriptor() ([]byte, []int) {
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LeaseRenew) GetIds() []int64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
 type LeaseGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -570,7 +632,7 @@ type LeaseGrant struct {
 
 func (x *LeaseGrant) Reset() {
 	*x = LeaseGrant{}
-	mi := &file_kvdpb_lease_proto_msgTypes[4]
+	mi := &file_kvdpb_lease_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -582,7 +644,7 @@ func (x *LeaseGrant) String() string {
 func (*LeaseGrant) ProtoMessage() {}
 
 func (x *LeaseGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[4]
+	mi := &file_kvdpb_lease_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -595,7 +657,7 @@ func (x *LeaseGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseGrant.ProtoReflect.Descriptor instead.
 func (*LeaseGrant) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LeaseGrant) GetId() int64 {
@@ -643,7 +705,7 @@ type LeaseTake struct {
 
 func (x *LeaseTake) Reset() {
 	*x = LeaseTake{}
-	mi := &file_kvdpb_lease_proto_msgTypes[5]
+	mi := &file_kvdpb_lease_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -655,7 +717,7 @@ func (x *LeaseTake) String() string {
 func (*LeaseTake) ProtoMessage() {}
 
 func (x *LeaseTake) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[5]
+	mi := &file_kvdpb_lease_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -668,7 +730,7 @@ func (x *LeaseTake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTake.ProtoReflect.Descriptor instead.
 func (*LeaseTake) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LeaseTake) GetId() int64 {
@@ -710,7 +772,7 @@ type LeaseList struct {
 
 func (x *LeaseList) Reset() {
 	*x = LeaseList{}
-	mi := &file_kvdpb_lease_proto_msgTypes[6]
+	mi := &file_kvdpb_lease_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +784,7 @@ func (x *LeaseList) String() string {
 func (*LeaseList) ProtoMessage() {}
 
 func (x *LeaseList) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[6]
+	mi := &file_kvdpb_lease_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +797,7 @@ func (x *LeaseList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseList.ProtoReflect.Descriptor instead.
 func (*LeaseList) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LeaseList) GetAfter() []byte {
@@ -756,7 +818,7 @@ type LeaseRegister struct {
 
 func (x *LeaseRegister) Reset() {
 	*x = LeaseRegister{}
-	mi := &file_kvdpb_lease_proto_msgTypes[7]
+	mi := &file_kvdpb_lease_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +830,7 @@ func (x *LeaseRegister) String() string {
 func (*LeaseRegister) ProtoMessage() {}
 
 func (x *LeaseRegister) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[7]
+	mi := &file_kvdpb_lease_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +843,7 @@ func (x *LeaseRegister) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRegister.ProtoReflect.Descriptor instead.
 func (*LeaseRegister) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LeaseRegister) GetId() int64 {
@@ -812,7 +874,7 @@ type LeaseAttached struct {
 
 func (x *LeaseAttached) Reset() {
 	*x = LeaseAttached{}
-	mi := &file_kvdpb_lease_proto_msgTypes[8]
+	mi := &file_kvdpb_lease_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +886,7 @@ func (x *LeaseAttached) String() string {
 func (*LeaseAttached) ProtoMessage() {}
 
 func (x *LeaseAttached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[8]
+	mi := &file_kvdpb_lease_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +899,7 @@ func (x *LeaseAttached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseAttached.ProtoReflect.Descriptor instead.
 func (*LeaseAttached) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaseAttached) GetId() int64 {
@@ -885,7 +947,7 @@ type LeaseAnswer struct {
 
 func (x *LeaseAnswer) Reset() {
 	*x = LeaseAnswer{}
-	mi := &file_kvdpb_lease_proto_msgTypes[9]
+	mi := &file_kvdpb_lease_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +959,7 @@ func (x *LeaseAnswer) String() string {
 func (*LeaseAnswer) ProtoMessage() {}
 
 func (x *LeaseAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[9]
+	mi := &file_kvdpb_lease_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +972,7 @@ func (x *LeaseAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseAnswer.ProtoReflect.Descriptor instead.
 func (*LeaseAnswer) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeaseAnswer) GetFailure() []byte {
@@ -974,7 +1036,7 @@ type LeaseInfo struct {
 
 func (x *LeaseInfo) Reset() {
 	*x = LeaseInfo{}
-	mi := &file_kvdpb_lease_proto_msgTypes[10]
+	mi := &file_kvdpb_lease_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -986,7 +1048,7 @@ func (x *LeaseInfo) String() string {
 func (*LeaseInfo) ProtoMessage() {}
 
 func (x *LeaseInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_lease_proto_msgTypes[10]
+	mi := &file_kvdpb_lease_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -999,7 +1061,7 @@ func (x *LeaseInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseInfo.ProtoReflect.Descriptor instead.
 func (*LeaseInfo) Descriptor() ([]byte, []int) {
-	return file_kvdpb_lease_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_lease_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaseInfo) GetRecord() *LeaseRecord {
@@ -1036,7 +1098,7 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12$\n" +
 	"\x03set\x18\x03 \x03(\v2\x12.kvdpb.LeaseRecordR\x03set\x12\x12\n" +
-	"\x04drop\x18\x04 \x03(\x03R\x04drop\"\x8f\x05\n" +
+	"\x04drop\x18\x04 \x03(\x03R\x04drop\"\xba\x05\n" +
 	"\tLeaseCall\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12)\n" +
 	"\x05grant\x18\x02 \x01(\v2\x11.kvdpb.LeaseGrantH\x00R\x05grant\x12\x1f\n" +
@@ -1051,7 +1113,8 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\ainspect\x18\n" +
 	" \x01(\x03H\x00R\ainspect\x12&\n" +
 	"\x04take\x18\f \x01(\v2\x10.kvdpb.LeaseTakeH\x00R\x04take\x12,\n" +
-	"\achecked\x18\x10 \x01(\v2\x10.kvdpb.LeaseCallH\x00R\achecked\x12\x18\n" +
+	"\achecked\x18\x10 \x01(\v2\x10.kvdpb.LeaseCallH\x00R\achecked\x12)\n" +
+	"\x05renew\x18\x14 \x01(\v2\x11.kvdpb.LeaseRenewH\x00R\x05renew\x12\x18\n" +
 	"\adeleted\x18\v \x01(\x03R\adeleted\x12\x18\n" +
 	"\arevoker\x18\r \x01(\fR\arevoker\x12\x19\n" +
 	"\x05nonce\x18\x0e \x01(\x04H\x01R\x05nonce\x88\x01\x01\x12\x1a\n" +
@@ -1061,7 +1124,10 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\tvote_term\x18\x13 \x01(\x04R\bvoteTermB\x06\n" +
 	"\x04stepB\b\n" +
 	"\x06_nonceB\a\n" +
-	"\x05_auth\"a\n" +
+	"\x05_auth\"\x1e\n" +
+	"\n" +
+	"LeaseRenew\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\x03R\x03ids\"a\n" +
 	"\n" +
 	"LeaseGrant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
@@ -1108,40 +1174,42 @@ func file_kvdpb_lease_proto_rawDescGZIP() []byte {
 	return file_kvdpb_lease_proto_rawDescData
 }
 
-var file_kvdpb_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_kvdpb_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_kvdpb_lease_proto_goTypes = []any{
 	(*LeaseRecord)(nil),   // 0: kvdpb.LeaseRecord
 	(*LeaseSpan)(nil),     // 1: kvdpb.LeaseSpan
 	(*ShardLeases)(nil),   // 2: kvdpb.ShardLeases
 	(*LeaseCall)(nil),     // 3: kvdpb.LeaseCall
-	(*LeaseGrant)(nil),    // 4: kvdpb.LeaseGrant
-	(*LeaseTake)(nil),     // 5: kvdpb.LeaseTake
-	(*LeaseList)(nil),     // 6: kvdpb.LeaseList
-	(*LeaseRegister)(nil), // 7: kvdpb.LeaseRegister
-	(*LeaseAttached)(nil), // 8: kvdpb.LeaseAttached
-	(*LeaseAnswer)(nil),   // 9: kvdpb.LeaseAnswer
-	(*LeaseInfo)(nil),     // 10: kvdpb.LeaseInfo
+	(*LeaseRenew)(nil),    // 4: kvdpb.LeaseRenew
+	(*LeaseGrant)(nil),    // 5: kvdpb.LeaseGrant
+	(*LeaseTake)(nil),     // 6: kvdpb.LeaseTake
+	(*LeaseList)(nil),     // 7: kvdpb.LeaseList
+	(*LeaseRegister)(nil), // 8: kvdpb.LeaseRegister
+	(*LeaseAttached)(nil), // 9: kvdpb.LeaseAttached
+	(*LeaseAnswer)(nil),   // 10: kvdpb.LeaseAnswer
+	(*LeaseInfo)(nil),     // 11: kvdpb.LeaseInfo
 }
 var file_kvdpb_lease_proto_depIdxs = []int32{
 	1,  // 0: kvdpb.LeaseRecord.spans:type_name -> kvdpb.LeaseSpan
 	0,  // 1: kvdpb.ShardLeases.set:type_name -> kvdpb.LeaseRecord
-	4,  // 2: kvdpb.LeaseCall.grant:type_name -> kvdpb.LeaseGrant
-	6,  // 3: kvdpb.LeaseCall.list:type_name -> kvdpb.LeaseList
-	7,  // 4: kvdpb.LeaseCall.register:type_name -> kvdpb.LeaseRegister
-	8,  // 5: kvdpb.LeaseCall.attached:type_name -> kvdpb.LeaseAttached
-	5,  // 6: kvdpb.LeaseCall.take:type_name -> kvdpb.LeaseTake
+	5,  // 2: kvdpb.LeaseCall.grant:type_name -> kvdpb.LeaseGrant
+	7,  // 3: kvdpb.LeaseCall.list:type_name -> kvdpb.LeaseList
+	8,  // 4: kvdpb.LeaseCall.register:type_name -> kvdpb.LeaseRegister
+	9,  // 5: kvdpb.LeaseCall.attached:type_name -> kvdpb.LeaseAttached
+	6,  // 6: kvdpb.LeaseCall.take:type_name -> kvdpb.LeaseTake
 	3,  // 7: kvdpb.LeaseCall.checked:type_name -> kvdpb.LeaseCall
-	1,  // 8: kvdpb.LeaseRegister.span:type_name -> kvdpb.LeaseSpan
-	1,  // 9: kvdpb.LeaseAttached.span:type_name -> kvdpb.LeaseSpan
-	10, // 10: kvdpb.LeaseAnswer.leases:type_name -> kvdpb.LeaseInfo
-	0,  // 11: kvdpb.LeaseInfo.record:type_name -> kvdpb.LeaseRecord
-	3,  // 12: kvdpb.Leases.Call:input_type -> kvdpb.LeaseCall
-	9,  // 13: kvdpb.Leases.Call:output_type -> kvdpb.LeaseAnswer
-	13, // [13:14] is the sub-list for method output_type
-	12, // [12:13] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	4,  // 8: kvdpb.LeaseCall.renew:type_name -> kvdpb.LeaseRenew
+	1,  // 9: kvdpb.LeaseRegister.span:type_name -> kvdpb.LeaseSpan
+	1,  // 10: kvdpb.LeaseAttached.span:type_name -> kvdpb.LeaseSpan
+	11, // 11: kvdpb.LeaseAnswer.leases:type_name -> kvdpb.LeaseInfo
+	0,  // 12: kvdpb.LeaseInfo.record:type_name -> kvdpb.LeaseRecord
+	3,  // 13: kvdpb.Leases.Call:input_type -> kvdpb.LeaseCall
+	10, // 14: kvdpb.Leases.Call:output_type -> kvdpb.LeaseAnswer
+	14, // [14:15] is the sub-list for method output_type
+	13, // [13:14] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_lease_proto_init() }
@@ -1161,6 +1229,7 @@ func file_kvdpb_lease_proto_init() {
 		(*LeaseCall_Inspect)(nil),
 		(*LeaseCall_Take)(nil),
 		(*LeaseCall_Checked)(nil),
+		(*LeaseCall_Renew)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1168,7 +1237,7 @@ func file_kvdpb_lease_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_lease_proto_rawDesc), len(file_kvdpb_lease_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

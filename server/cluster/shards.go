@@ -36,7 +36,7 @@ func (c *Cluster) openShards() (err error) {
 		Members: func() []*kvdpb.Member { return state.View().Members }, Report: c.Reports.Request,
 		AuthOff: c.Auth.Off, NoCapacity: capacity.localRefusal, Standby: state.standby,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted, Lost: state.lost,
-		Forget: c.Forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
+		Forget: c.Forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(), Level: c.Level,
 		OwnerLearned: func(id uint64) { c.Hub.OwnerChanged(id) }, Superseded: c.replicas.superseded,
 		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
 	})

@@ -32,6 +32,8 @@ func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAns
 			err = s.alive(ctx, step.KeepAlive)
 		}
 		return answer, err
+	case *kvdpb.LeaseCall_Renew:
+		return s.renewAll(ctx, step.Renew.GetIds())
 	case *kvdpb.LeaseCall_Describe:
 		return s.runConfirmed(ctx, step.Describe, func() (*kvdpb.LeaseAnswer, error) { return s.describe(ctx, step.Describe) })
 	case *kvdpb.LeaseCall_Inspect:
@@ -166,9 +168,8 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 	var answer *kvdpb.LeaseAnswer
 	over := false
 	if l != nil {
-		over = l.ending || l.marked() || !s.now().Before(l.end)
-		if !over && !l.checkpointing && l.record.RemainingMs == 0 {
-			s.extendLocked(l)
+		over = s.overLocked(l)
+		if s.renewLocked(l) {
 			answer = s.infoLocked(l)
 		}
 	}
@@ -220,6 +221,60 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 		return nil, s.awaitGone(ctx, l)
 	}
 	return answer, nil
+}
+
+// overLocked reports whether a lease has expired or is being revoked.
+func (s *Lessor) overLocked(l *lease) bool { return l.ending || l.marked() || !s.now().Before(l.end) }
+
+// renewLocked renews a lease in memory. It returns false if the lease is over, or if the renewal
+// has to be logged.
+func (s *Lessor) renewLocked(l *lease) bool {
+	if s.overLocked(l) || l.checkpointing || l.record.RemainingMs != 0 {
+		return false
+	}
+	s.extendLocked(l)
+	return true
+}
+
+// renewAll serves a batch of keep-alives. It omits each lease that needs a wait, so that no lease
+// delays the others.
+func (s *Lessor) renewAll(ctx context.Context, ids []int64) (*kvdpb.LeaseAnswer, error) {
+	var spans []keyspace.Span
+	for _, id := range ids {
+		spans = append(spans, recordSpans(id)...)
+	}
+	if err := s.env.Serveable(spans); err != nil {
+		return nil, err
+	}
+	if err := s.Ready(ctx); err != nil {
+		return nil, err
+	}
+	var renewed []*lease
+	s.mu.Lock()
+	for _, id := range ids {
+		if l := s.mu.leases[id]; l != nil && s.renewLocked(l) {
+			renewed = append(renewed, l)
+		}
+	}
+	s.mu.Unlock()
+	answer := &kvdpb.LeaseAnswer{}
+	if err := s.Confirm(ctx, spans, answer); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.now()
+	for _, l := range renewed {
+		if s.mu.leases[l.record.Id] == l && !l.marked() { // see alive
+			answer.Leases = append(answer.Leases, l.brief(now))
+		}
+	}
+	return answer, nil
+}
+
+// brief describes a lease without its spans.
+func (l *lease) brief(now time.Time) *kvdpb.LeaseInfo {
+	return &kvdpb.LeaseInfo{Record: &kvdpb.LeaseRecord{Id: l.record.Id, Ttl: l.record.Ttl}, RemainingMs: l.end.Sub(now).Milliseconds()}
 }
 
 // alive returns "lease not found" if the lease is gone or is being revoked. A keep-alive calls it
@@ -319,9 +374,7 @@ func (s *Lessor) page(span keyspace.Span, after []byte) (page []*kvdpb.LeaseInfo
 		if len(page) == maxLeasePage {
 			return page, true
 		}
-		page = append(page, &kvdpb.LeaseInfo{
-			Record: &kvdpb.LeaseRecord{Id: l.record.Id, Ttl: l.record.Ttl}, RemainingMs: l.end.Sub(now).Milliseconds(),
-		})
+		page = append(page, l.brief(now))
 	}
 	return page, false
 }
