@@ -189,9 +189,7 @@ func (r outageRouter) Do(ctx context.Context, req proto.Message, raw []byte) (ro
 	if err = r.guard.checkRead(ctx, res.Revision); err == nil {
 		return res, nil
 	}
-	if res.Body != nil {
-		res.Body.Free()
-	}
+	res.Body.Free()
 	return router.Response{}, err
 }
 

@@ -106,7 +106,7 @@ func (r *fakeRouter) Do(ctx context.Context, req proto.Message, raw []byte) (rou
 	res := router.Response{Message: m, Revision: r.rev, Shard: r.shard, Owner: r.owner}
 	if r.calls%2 == 0 {
 		b, _ := wire.AppendBody(nil, m)
-		res.Message, res.Body = nil, mem.Copy(b, mem.DefaultBufferPool())
+		res.Message, res.Body = nil, mem.BufferSlice{mem.Copy(b, mem.DefaultBufferPool())}
 	}
 	return res, nil
 }

@@ -158,9 +158,7 @@ func (s *kvServer) withFloor(ctx context.Context, m proto.Message) context.Conte
 // in res, which it leaves empty after an error.
 func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte, res *router.Response) error {
 	discard := func() {
-		if res.Body != nil {
-			res.Body.Free()
-		}
+		res.Body.Free()
 		*res = router.Response{}
 	}
 	err := r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {

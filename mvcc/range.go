@@ -18,14 +18,25 @@ type RangeOptions struct {
 	KeysOnly bool
 	// Desc returns the keys in descending order.
 	Desc bool
+	// Borrow lets Range reuse each KeyValue and its bytes as soon as the callback has returned.
+	Borrow bool
 }
 
 // Range calls fn with the live keys of span, in key order, until fn returns false. Keys are
-// encoded. fn may retain the KeyValues, but several of them may share one allocation.
+// encoded. Unless o.Borrow is set, fn may retain the KeyValues, but several of them may share one
+// allocation.
 func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOptions, fn func(*mvccpb.KeyValue) (more bool)) error {
 	var slab kvSlab
 	if o.Limit > 0 {
 		slab.expect = int(min(o.Limit, maxSlabKeys))
+	}
+	add := slab.add
+	if o.Borrow {
+		kv := &mvccpb.KeyValue{}
+		add = func(key, value []byte) *mvccpb.KeyValue {
+			kv.Key, kv.Value = key, value
+			return kv
+		}
 	}
 	left := o.Limit
 	visit := func(key []byte, mod int64, row []byte) (bool, error) {
@@ -39,7 +50,7 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		if o.KeysOnly {
 			v.value = nil
 		}
-		kv := slab.add(key, v.value)
+		kv := add(key, v.value)
 		kv.CreateRevision, kv.ModRevision = v.create, mod
 		kv.Version, kv.Lease = v.version, v.lease
 		if !fn(kv) {

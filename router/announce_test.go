@@ -64,7 +64,7 @@ func start(request func() error) chan error {
 func (h *hungOwner) do(t *testing.T, req proto.Message) chan error {
 	return start(func() error {
 		res, err := h.gateway.router.Do(t.Context(), req, nil)
-		freeBody(res.Body)
+		res.Body.Free()
 		return err
 	})
 }

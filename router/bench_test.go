@@ -29,7 +29,7 @@ func BenchmarkPut(b *testing.B) {
 						b.Error(err)
 						return
 					}
-					freeBody(res.Body)
+					res.Body.Free()
 				}
 			})
 		})

@@ -224,7 +224,7 @@ func (b *getBatcher) requestConfirmation(ctx context.Context, owner uint64, ops 
 	f := b.sc.takeFlight()
 	defer b.sc.putFlight(f)
 	res, err := b.sc.tryRemote(ctx, f, &op{kind: link.OpTxn, txn: txn, confirm: true, gets: gets}, b.shard, owner)
-	freeBody(res.Body)
+	res.Body.Free()
 	return res, err
 }
 

@@ -19,7 +19,7 @@ type Response struct {
 	// Message is the decoded response. It is nil if Body holds the encoded response instead.
 	Message proto.Message
 	// Body is the encoded response. The caller must free it.
-	Body mem.Buffer
+	Body mem.BufferSlice
 	// Revision is the revision for the response header.
 	Revision int64
 	// Shard is the shard that served the request, and Owner the ID of the member that owns it. Both

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"bytes"
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -69,6 +69,15 @@ func (q *op) body() []byte {
 	return b
 }
 
+// newSink returns an encoder for one attempt at a range, or nil. Only a caller that has passed an
+// encoded request is known to want an encoded response.
+func (q *op) newSink() eval.Sink {
+	if q.raw == nil || q.rng == nil || q.confirm || !eval.Streams(q.rng) {
+		return nil
+	}
+	return &wire.RangeEncoder{}
+}
+
 // needsRevision reports whether the receiver queries the sequencer for this request.
 func (q *op) needsRevision() bool { return q.part == nil && q.readRev == 0 && !q.toFollower }
 
@@ -113,6 +122,13 @@ type result struct {
 	owner uint64
 }
 
+// finishEncoding replaces the message with an encoded one, if sink has taken its keys.
+func (res *result) finishEncoding(sink eval.Sink) {
+	if m, ok := res.Msg.(*pb.RangeResponse); ok && sink != nil {
+		res.Msg, res.Body = nil, sink.(*wire.RangeEncoder).Finish(m)
+	}
+}
+
 // rangeResponse returns the result as a decoded RangeResponse.
 func (res *result) rangeResponse() (*pb.RangeResponse, error) {
 	if m, ok := res.Msg.(*pb.RangeResponse); ok {
@@ -127,7 +143,7 @@ func (res *result) decode(m proto.Message) error {
 	if res.Body == nil {
 		return link.ErrFrame
 	}
-	b := bytes.Clone(res.Body.ReadOnlyData())
+	b := res.Body.Materialize()
 	res.Body.Free()
 	res.Body = nil
 	if err := wire.Unmarshal(b, m); err != nil {
@@ -164,7 +180,7 @@ func (res *result) partReply() (*kvdpb.PartReply, error) {
 		return nil, link.ErrFrame
 	}
 	m := &kvdpb.PartReply{}
-	b := bytes.Clone(res.Body.ReadOnlyData())
+	b := res.Body.Materialize()
 	res.Body.Free()
 	res.Body = nil
 	if err := proto.Unmarshal(b, m); err != nil {

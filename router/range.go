@@ -308,7 +308,7 @@ func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span key
 	if t := memlimit.Of(ctx); t != nil && res.Body != nil {
 		n := int64(res.Body.Len())
 		if err := t.Take(memlimit.Size{Sent: n, Kept: 2 * n}); err != nil {
-			freeBody(res.Body)
+			res.Body.Free()
 			return nil, err
 		}
 	}

@@ -186,7 +186,7 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	if err != nil {
 		return spec, nil, 0, err
 	}
-	freeBody(res.Body)
+	res.Body.Free()
 	spec.shard, spec.at = res.desc.Shard, p.at
 	spec.generation, spec.applied = res.Generation, res.Applied
 	rep, here := r.cfg.Replicas.Replica(spec.shard)

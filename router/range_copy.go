@@ -6,7 +6,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/mem"
 
 	"github.com/kvd-io/kvd/router/link"
 	"github.com/kvd-io/kvd/shard/eval"
@@ -88,7 +87,7 @@ func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, erro
 	if err != nil {
 		return result{}, err
 	}
-	freeBody(res.Body)
+	res.Body.Free()
 	at := q.readRev
 	switch {
 	case at > 0:
@@ -107,16 +106,13 @@ func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, erro
 	if !view.Span().ContainsSpan(q.span) {
 		return result{}, ErrStaleView
 	}
-	m, err := eval.Range(ctx, view, q.rng, at)
+	sink := q.newSink()
+	m, err := eval.RangeTo(ctx, view, q.rng, at, sink)
 	if err != nil {
 		return result{}, r.copies.unreadable(rep.Status().GetShard(), err)
 	}
 	m.Header = &pb.ResponseHeader{Revision: res.Revision}
-	return result{Result: link.Result{Msg: m, Revision: res.Revision}, desc: res.desc, owner: res.owner}, nil
-}
-
-func freeBody(b mem.Buffer) {
-	if b != nil {
-		b.Free()
-	}
+	res.Result = link.Result{Msg: m, Revision: res.Revision}
+	res.finishEncoding(sink)
+	return res, nil
 }

@@ -111,7 +111,7 @@ func (a *latchedTxn) submit(ctx context.Context) (revision int64, err error) {
 	defer a.x.shardClient.putFlight(f)
 	res, err := a.x.sendToCoordinator(ctx, f, q, a.x.chooseCoordinator(a.attempt, func() []eval.Touch { return keys }))
 	if err == nil {
-		freeBody(res.Body)
+		res.Body.Free()
 		return res.Revision, nil
 	}
 	// This is safe even if the outcome is unknown. The owners keep the latches that a group uses.

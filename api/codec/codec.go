@@ -42,8 +42,8 @@ type Request struct {
 type Reply struct {
 	Header  pb.ResponseHeader
 	Message proto.Message
-	// Body is the encoded response without its header. The buffer is freed once it is written.
-	Body mem.Buffer
+	// Body is the encoded response without its header. It is freed once it is written.
+	Body mem.BufferSlice
 	// Sent, if set, is called once the reply is written or dropped. It may be called more than
 	// once.
 	Sent func()
@@ -132,10 +132,11 @@ func (m *Reply) marshal() (mem.BufferSlice, error) {
 		if n > joinBelow {
 			b, done := buffer(head)
 			*b = wire.AppendHeaderField(*b, &m.Header)
-			return mem.BufferSlice{done(b), m.Body}, nil
+			return append(mem.BufferSlice{done(b)}, m.Body...), nil
 		}
 		b, done := buffer(head + n)
-		*b = append(wire.AppendHeaderField(*b, &m.Header), m.Body.ReadOnlyData()...)
+		*b = wire.AppendHeaderField(*b, &m.Header)[:head+n]
+		m.Body.CopyTo((*b)[head:])
 		m.Body.Free()
 		return mem.BufferSlice{done(b)}, nil
 	}

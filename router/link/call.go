@@ -13,7 +13,7 @@ import (
 // applied.
 type Result struct {
 	Msg        proto.Message
-	Body       mem.Buffer
+	Body       mem.BufferSlice
 	Revision   int64
 	Applied    uint64
 	Generation uint64

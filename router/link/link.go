@@ -224,7 +224,8 @@ func (l *Link) handleReply(frame []byte) error {
 		return nil // the request was canceled, so drop its reply
 	}
 	if f.Err == nil {
-		c.Res = Result{Revision: f.Revision, Applied: f.Applied, Generation: f.Generation, Body: mem.Copy(f.Body, protoutil.BufferPool)}
+		body := mem.BufferSlice{mem.Copy(f.Body, protoutil.BufferPool)}
+		c.Res = Result{Revision: f.Revision, Applied: f.Applied, Generation: f.Generation, Body: body}
 	}
 	c.finish(f.Err)
 	return nil

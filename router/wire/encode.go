@@ -44,16 +44,23 @@ func sizeKV(m *mvccpb.KeyValue) int {
 }
 
 func appendKV(b []byte, field int, m *mvccpb.KeyValue) []byte {
-	b = appendLength(b, field, sizeKV(m))
 	if m == nil {
-		return b
+		return appendLength(b, field, 0)
 	}
+	return appendInt(append(appendKVHead(b, field, m), m.Value...), 6, m.Lease)
+}
+
+// appendKVHead appends everything that precedes the bytes of the value.
+func appendKVHead(b []byte, field int, m *mvccpb.KeyValue) []byte {
+	b = appendLength(b, field, sizeKV(m))
 	b = appendBytes(b, 1, m.Key)
 	b = appendInt(b, 2, m.CreateRevision)
 	b = appendInt(b, 3, m.ModRevision)
 	b = appendInt(b, 4, m.Version)
-	b = appendBytes(b, 5, m.Value)
-	return appendInt(b, 6, m.Lease)
+	if len(m.Value) == 0 {
+		return b
+	}
+	return appendLength(b, 5, len(m.Value))
 }
 
 func sizeKVs(field int, kvs []*mvccpb.KeyValue) int {
@@ -268,12 +275,7 @@ func (p *pieces) keyValue(kv *mvccpb.KeyValue, shared int) {
 		return
 	}
 	p.reserve(sizeMessage(2, size) - len(kv.Value))
-	b := appendLength(p.chunk, 2, size)
-	b = appendBytes(b, 1, kv.Key)
-	b = appendInt(b, 2, kv.CreateRevision)
-	b = appendInt(b, 3, kv.ModRevision)
-	b = appendInt(b, 4, kv.Version)
-	p.chunk = appendLength(b, 5, len(kv.Value))
+	p.chunk = appendKVHead(p.chunk, 2, kv)
 	p.cut()
 	p.all = append(p.all, kv.Value)
 	p.chunk = appendInt(p.chunk, 6, kv.Lease)

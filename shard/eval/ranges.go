@@ -18,13 +18,27 @@ import (
 // Range evaluates a range at revision rev of r, or at the newest revision if rev is zero. The
 // caller must validate the request's revision, pass it as rev, and set the revision in the header.
 func Range(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64) (*pb.RangeResponse, error) {
-	reading := memlimit.Read(ctx)
-	return readRange(ctx, r, req, rev, &reading)
+	return RangeTo(ctx, r, req, rev, nil)
 }
 
-// readRange implements [Range]. The argument reading counts the scanned keys and values against the
-// request's memory budget.
-func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, reading *memlimit.Reading) (*pb.RangeResponse, error) {
+// Sink takes the keys of a range in the order of the response. It must not retain or modify them.
+type Sink interface{ Add(*mvccpb.KeyValue) }
+
+// Streams reports whether a request scans keys and returns them in the order of the scan.
+func Streams(req *pb.RangeRequest) bool {
+	return len(req.RangeEnd) > 0 && !req.CountOnly && req.SortTarget == pb.RangeRequest_KEY
+}
+
+// RangeTo is like Range. If sink is not nil, it gets the keys instead of the response, which saves
+// copying them. [Streams] must then be true for the request.
+func RangeTo(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, sink Sink) (*pb.RangeResponse, error) {
+	reading := memlimit.Read(ctx)
+	return readRange(ctx, r, req, rev, &reading, sink)
+}
+
+// readRange implements [RangeTo]. The argument reading counts the scanned keys and values against
+// the request's memory budget.
+func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, reading *memlimit.Reading, sink Sink) (*pb.RangeResponse, error) {
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	if len(req.RangeEnd) == 0 && !req.CountOnly {
 		kv, err := r.Get(keyspace.User(req.Key), rev)
@@ -51,16 +65,25 @@ func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, r
 		Limit:    scanLimit(req),
 		KeysOnly: req.KeysOnly && req.SortTarget != pb.RangeRequest_VALUE,
 		Desc:     keyOrder(req) == pb.RangeRequest_DESCEND,
+		Borrow:   sink != nil,
 	}
-	total, refused := int64(0), error(nil)
+	total, matched, refused := int64(0), int64(0), error(nil)
 	err := r.Range(ctx, span, o, func(kv *mvccpb.KeyValue) bool {
 		total++
-		if Matches(req, kv) {
-			resp.Kvs = prune(req, append(resp.Kvs, userKV(kv)))
-			refused = reading.Add(len(kv.Key), len(kv.Value))
-		} else {
+		if !Matches(req, kv) {
 			refused = reading.Skip(len(kv.Key), len(kv.Value))
+			return refused == nil
 		}
+		matched++
+		switch {
+		case sink == nil:
+			resp.Kvs = prune(req, append(resp.Kvs, userKV(kv)))
+		case req.Limit > 0 && matched > req.Limit:
+			resp.More = true
+		default:
+			sink.Add(userKV(kv))
+		}
+		refused = reading.Add(len(kv.Key), len(kv.Value))
 		return refused == nil
 	})
 	if err == nil {
@@ -170,7 +193,7 @@ func (ev *evaluation) txnRange(req *pb.RangeRequest) (*pb.RangeResponse, error) 
 		r = overlay{ev}
 	}
 	scan := memlimit.Read(ev.context())
-	resp, err := readRange(ev.context(), r, req, req.Revision, &scan)
+	resp, err := readRange(ev.context(), r, req, req.Revision, &scan, nil)
 	// Release the memory that the scan reserved. The loop below charges the transaction only for
 	// the keys that remain after sorting and applying the limit.
 	scan.GiveUp()
