@@ -72,7 +72,7 @@ func (h *hungOwner) do(t *testing.T, req proto.Message) chan error {
 func TestFailoverMovesRepeatableCallsToNewOwnerAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHungOwner(t)
-		h.shards[100].lease = func(ctx context.Context, member uint64) (*kvdpb.LeaseAnswer, error) {
+		h.shards[100].lease = func(ctx context.Context, member uint64, _ *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 			if member != 3 {
 				<-ctx.Done()
 				return nil, ctx.Err()

@@ -65,7 +65,7 @@
 // Large or rare operations are gRPC calls on the peer port: the services Shards (key streams,
 // splits, replica state), Leases (client lease operations) and Histories (changes from a standby's
 // source). Keep-alives would cost less CPU on the request channel, but large values can delay that
-// channel until leases expire.
+// channel until leases expire. They share calls instead (lease_batch.go).
 //
 // # Large ranges
 //
@@ -75,6 +75,9 @@
 // gateway reads its own replica if it has one ([Replica].View checks these conditions in the same
 // snapshot that it reads). Otherwise a replica in its zone (near.go) or the owner streams the keys
 // over the bulk connection. Large responses therefore never load the request channel.
+//
+// If a client's range lies in one shard and is read on its gateway, the keys are encoded during the
+// scan ([op.newSink]).
 //
 // # Gets on followers
 //

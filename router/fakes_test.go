@@ -91,7 +91,7 @@ type fakeShard struct {
 	// instant, if set, is the immediate reply to every request.
 	instant *shard.Reply
 	// lease, if set, handles lease calls.
-	lease func(ctx context.Context, member uint64) (*kvdpb.LeaseAnswer, error)
+	lease func(ctx context.Context, member uint64, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
 	// part, if set, handles the steps of cross-shard transactions.
 	part func(*kvdpb.PartRequest) (*kvdpb.PartReply, error)
 }
@@ -498,9 +498,9 @@ func (r *fakeReplica) Owner() (member, epoch uint64) {
 	return r.s.owner, r.s.epoch
 }
 
-func (r *fakeReplica) Lease(ctx context.Context, _ *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+func (r *fakeReplica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	if r.s.lease != nil {
-		return r.s.lease(ctx, r.m.id)
+		return r.s.lease(ctx, r.m.id, call)
 	}
 	return nil, link.ErrNoReplica
 }

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -21,14 +22,15 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	defer r.shardClient.putFlight(f)
 	bounded, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
 	defer cancel()
-	if id := call.GetKeepAlive(); id != 0 {
-		if answer := r.renewals.renew(bounded, key, id); answer != nil {
-			return answer, false, nil
-		}
-	}
 	for attempt := 0; ; {
 		d := r.shardClient.routes.lookup(key)
-		answer, err = r.shardClient.tryLease(bounded, d, attempt, call)
+		answer, err = nil, errNotBatched
+		if id := call.GetKeepAlive(); id != 0 && attempt == 0 && d != nil {
+			answer, err = r.renewals.renew(bounded, d, id)
+		}
+		if errors.Is(err, errNotBatched) {
+			answer, err = r.shardClient.tryLease(bounded, d, attempt, call)
+		}
 		if err == nil {
 			return answer, unsure, nil
 		}

@@ -1,7 +1,9 @@
 package router
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -11,11 +13,14 @@ import (
 // maxRenewals limits the keep-alives in one batch.
 const maxRenewals = 4096
 
+// errNotBatched tells a keep-alive that it needs its own call.
+var errNotBatched = errors.New("no batch has served the keep-alive")
+
 // renewals batches the keep-alives that this member forwards. Each shard has one batch in flight,
 // and the next batch collects the keep-alives that arrive meanwhile. A batch is closed before it is
 // sent, so its vote and its renewals follow the arrival of all its keep-alives.
 //
-// A batch is never retried. Each keep-alive that it has not served takes its own call.
+// A batch is never retried. If it fails, each of its keep-alives is retried separately.
 type renewals struct {
 	sc *shardClient
 
@@ -24,40 +29,40 @@ type renewals struct {
 	next map[uint64]*renewal
 }
 
-// renewal is one batch. answer and renewed are valid once done is closed.
+// renewal is one batch.
 type renewal struct {
-	ids     []int64
+	shard *kvdpb.Descriptor
+	ids   []int64
+	// done is closed once the fields below are set.
 	done    chan struct{}
+	err     error
 	answer  *kvdpb.LeaseAnswer
 	renewed map[int64]*kvdpb.LeaseInfo
 }
 
-// renew renews a lease as part of a batch. key is the key of the lease's record. It returns nil if
-// the keep-alive needs its own call.
-func (r *renewals) renew(ctx context.Context, key []byte, id int64) *kvdpb.LeaseAnswer {
-	d := r.sc.routes.lookup(key)
-	if d == nil || r.sc.cfg.Level() < version.Level11 {
-		return nil
-	}
-	if owner, _, _ := r.sc.owner(d.Shard); owner.member == r.sc.cfg.Member {
-		return nil
+// renew makes the first attempt at a keep-alive, as part of a batch.
+func (r *renewals) renew(ctx context.Context, d *kvdpb.Descriptor, id int64) (*kvdpb.LeaseAnswer, error) {
+	if owner, _, _ := r.sc.owner(d.Shard); owner.member == r.sc.cfg.Member || r.sc.cfg.Level() < version.Level11 {
+		return nil, errNotBatched
 	}
 	batch := r.join(d, id)
 	if batch == nil {
-		return nil
+		return nil, errNotBatched
 	}
 	select {
 	case <-batch.done:
 	case <-ctx.Done():
-		return nil
+		return nil, ctx.Err()
 	case <-r.sc.ctx.Done():
-		return nil
+	}
+	if r.sc.ctx.Err() != nil {
+		return nil, errClosed
 	}
 	info := batch.renewed[id]
 	if info == nil {
-		return nil
+		return nil, cmp.Or(batch.err, errNotBatched)
 	}
-	return &kvdpb.LeaseAnswer{Revision: batch.answer.Revision, Fenced: batch.answer.Fenced, Leases: []*kvdpb.LeaseInfo{info}}
+	return &kvdpb.LeaseAnswer{Revision: batch.answer.Revision, Fenced: batch.answer.Fenced, Leases: []*kvdpb.LeaseInfo{info}}, nil
 }
 
 // join adds a lease to its shard's open batch. It returns nil if that batch is full.
@@ -66,7 +71,7 @@ func (r *renewals) join(d *kvdpb.Descriptor, id int64) *renewal {
 	defer r.mu.Unlock()
 	batch, sending := r.next[d.Shard]
 	if batch == nil {
-		batch = &renewal{done: make(chan struct{}), renewed: map[int64]*kvdpb.LeaseInfo{}}
+		batch = &renewal{shard: d, done: make(chan struct{}), renewed: map[int64]*kvdpb.LeaseInfo{}}
 		r.next[d.Shard] = batch
 	}
 	if len(batch.ids) == maxRenewals {
@@ -76,7 +81,7 @@ func (r *renewals) join(d *kvdpb.Descriptor, id int64) *renewal {
 	if !sending {
 		r.sc.tasks.run(func(ctx context.Context) {
 			for batch := r.take(d.Shard); batch != nil; batch = r.take(d.Shard) {
-				r.send(ctx, d, batch)
+				r.send(ctx, batch)
 			}
 		})
 	}
@@ -95,17 +100,16 @@ func (r *renewals) take(shard uint64) *renewal {
 	return batch
 }
 
-func (r *renewals) send(ctx context.Context, d *kvdpb.Descriptor, batch *renewal) {
+func (r *renewals) send(ctx context.Context, batch *renewal) {
 	defer close(batch.done)
 	ctx, cancel := context.WithTimeout(ctx, r.sc.cfg.RequestTimeout)
 	defer cancel()
 	call := &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Renew{Renew: &kvdpb.LeaseRenew{Ids: batch.ids}}}
-	answer, err := r.sc.tryLease(ctx, d, 0, call)
-	if err != nil {
+	batch.answer, batch.err = r.sc.tryLease(ctx, batch.shard, 0, call)
+	if batch.err != nil {
 		return
 	}
-	batch.answer = answer
-	for _, info := range answer.Leases {
+	for _, info := range batch.answer.Leases {
 		batch.renewed[info.GetRecord().GetId()] = info
 	}
 }

@@ -99,6 +99,7 @@ const (
 	//   - The cluster state records the last report of a rollback to etcd.
 	//   - Votes confirm the sequencer, and a new sequencer waits for no lease of its predecessor.
 	//   - A member tells the others if its disk hangs.
+	//   - A member forwards keep-alives in batches.
 	//   - A migration's fence changes the auth version.
 	//   - A standby's members can follow its source themselves, and record its gaps.
 	Level11

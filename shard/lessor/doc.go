@@ -16,7 +16,7 @@
 //     and those of a deposed owner are rejected.
 //  2. A keep-alive is served from memory. If the record, or a checkpoint in flight, shows less than
 //     the full TTL, the full TTL is logged first. A successor must not count down from less than
-//     the client was promised.
+//     the client was promised. A batch of keep-alives omits such a lease, and never waits for one.
 //  3. Before it sends a response from memory, the owner confirms its ownership. After reading
 //     memory, it requests the sequencer's time, which must fall within the owner's read lease. The
 //     next owner begins to serve after that time, and starts its countdown from then.
