@@ -33,6 +33,8 @@ const (
 	targetSamples = 500
 	// maxEntries is how many prefixes, and how many clients, are remembered.
 	maxEntries = 512
+	// dropCandidates is how many entries compete to be dropped for a new one.
+	dropCandidates = 32
 	// minRate is the rate per second below which an entry is dropped.
 	minRate = 0.05
 )
@@ -168,11 +170,15 @@ func (t ratesByName) add(name string, column int, weight float64) {
 	r.now[column] += weight
 }
 
+// dropLeast drops the least busy of some entries, because comparing all would delay the request.
 func (t ratesByName) dropLeast() {
-	least, weight := "", -1.0
+	least, weight, seen := "", -1.0, 0
 	for name, r := range t {
 		if w := r.weight(); weight < 0 || w < weight {
 			least, weight = name, w
+		}
+		if seen++; seen == dropCandidates {
+			break
 		}
 	}
 	delete(t, least)
