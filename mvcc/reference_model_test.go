@@ -265,6 +265,8 @@ func (w *twin) checkOptions(t require.TestingT, sn *Snapshot, span keyspace.Span
 		{Limit: 2},
 		{Limit: 3, Desc: true},
 		{KeysOnly: true},
+		{Borrow: true},
+		{Borrow: true, Desc: true, KeysOnly: true},
 	} {
 		o.Rev = rev
 		var want, got []twinKV

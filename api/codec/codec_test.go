@@ -35,7 +35,8 @@ func TestEncodedReplyDecodesToOriginalResponse(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 100, 5000} {
 		want := response(n)
 		body, _ := wire.AppendBody(nil, want)
-		for name, reply := range map[string]*Reply{"message": {Message: want}, "bytes": {Body: mem.BufferSlice{mem.SliceBuffer(body[:len(body)/2]), mem.SliceBuffer(body[len(body)/2:])}}} {
+		halves := mem.BufferSlice{mem.SliceBuffer(body[:len(body)/2]), mem.SliceBuffer(body[len(body)/2:])}
+		for name, reply := range map[string]*Reply{"message": {Message: want}, "bytes": {Body: halves}} {
 			proto.Merge(&reply.Header, &header)
 			got := &pb.RangeResponse{}
 			require.NoError(t, proto.Unmarshal(marshal(t, reply), got))

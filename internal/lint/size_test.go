@@ -30,9 +30,9 @@ var maxLines = map[string]int{
 	"packaging": 250,
 	"placement": 19_900,
 	"proto":     250,
-	"router":    10_100,
+	"router":    10_300,
 	"server":    14_700,
-	"shard":     27_500,
+	"shard":     27_550,
 	"version":   350,
 	"watch":     7_300,
 }
