@@ -91,8 +91,9 @@ test-etcd-further: build
 TEST_BINARIES := bin
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURDIR)/$(TEST_BINARIES)/kvctl
 
-# Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/clients|tests/console|tests/damage|tests/e2e|tests/migrate|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
+# Packages whose tests need no cluster of processes. Those in tests/ mostly check the test tools, and run only with RACE=1.
+CLUSTER_TESTS := (chaos|clients|console|damage|e2e|migrate|firstday|powerloss|promised|upgrade)
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/$(if $(RACE),$(CLUSTER_TESTS))|internal/lint|packaging)')
 # The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -126,8 +127,9 @@ else
 	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test test-units test-firstday test-choice
 
 # Most of the first run goes to the compiler and the linker. The binaries get the tag of the unit tests, so that each package is
-# compiled only once. Both tools use less CPU time without debug information, on one thread, and with little garbage collection.
-test: GOFLAGS += -tags=kvd_invariants -gcflags=$(MODULE)/...=-dwarf=false '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
+# compiled only once. Both tools use less CPU time without debug information and inlining, on one thread, and with little garbage
+# collection.
+test: GOFLAGS += -tags=kvd_invariants '-gcflags=$(MODULE)/...=-dwarf=false -l' '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
 endif
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
