@@ -16,7 +16,7 @@ const maxRenewals = 4096
 // errNotBatched tells a keep-alive that it needs its own call.
 var errNotBatched = errors.New("no batch has served the keep-alive")
 
-// renewals batches the keep-alives that this member forwards. Each shard has one batch in flight,
+// renewals batches the keep-alives that this member forwards. Each route has one batch in flight,
 // and the next batch collects the keep-alives that arrive meanwhile. A batch is closed before it is
 // sent, so its vote and its renewals follow the arrival of all its keep-alives.
 //
@@ -25,9 +25,12 @@ type renewals struct {
 	sc *shardClient
 
 	mu sync.Mutex
-	// next has an entry for each shard whose batches are being sent: the open batch, or nil.
-	next map[uint64]*renewal
+	// next has an entry for each route whose batches are being sent: the open batch, or nil.
+	next map[renewalRoute]*renewal
 }
+
+// renewalRoute includes the owner, so that no keep-alive waits for a call to an earlier owner.
+type renewalRoute struct{ shard, owner uint64 }
 
 // renewal is one batch.
 type renewal struct {
@@ -42,10 +45,11 @@ type renewal struct {
 
 // renew makes the first attempt at a keep-alive, as part of a batch.
 func (r *renewals) renew(ctx context.Context, d *kvdpb.Descriptor, id int64) (*kvdpb.LeaseAnswer, error) {
-	if owner, _, _ := r.sc.owner(d.Shard); owner.member == r.sc.cfg.Member || r.sc.cfg.Level() < version.Level11 {
+	owner, _, _ := r.sc.owner(d.Shard)
+	if owner.member == 0 || owner.member == r.sc.cfg.Member || r.sc.cfg.Level() < version.Level11 {
 		return nil, errNotBatched
 	}
-	batch := r.join(d, id)
+	batch := r.join(renewalRoute{d.Shard, owner.member}, d, id)
 	if batch == nil {
 		return nil, errNotBatched
 	}
@@ -65,14 +69,14 @@ func (r *renewals) renew(ctx context.Context, d *kvdpb.Descriptor, id int64) (*k
 	return &kvdpb.LeaseAnswer{Revision: batch.answer.Revision, Fenced: batch.answer.Fenced, Leases: []*kvdpb.LeaseInfo{info}}, nil
 }
 
-// join adds a lease to its shard's open batch. It returns nil if that batch is full.
-func (r *renewals) join(d *kvdpb.Descriptor, id int64) *renewal {
+// join adds a lease to its route's open batch. It returns nil if that batch is full.
+func (r *renewals) join(route renewalRoute, d *kvdpb.Descriptor, id int64) *renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	batch, sending := r.next[d.Shard]
+	batch, sending := r.next[route]
 	if batch == nil {
 		batch = &renewal{shard: d, done: make(chan struct{}), renewed: map[int64]*kvdpb.LeaseInfo{}}
-		r.next[d.Shard] = batch
+		r.next[route] = batch
 	}
 	if len(batch.ids) == maxRenewals {
 		return nil
@@ -80,7 +84,7 @@ func (r *renewals) join(d *kvdpb.Descriptor, id int64) *renewal {
 	batch.ids = append(batch.ids, id)
 	if !sending {
 		r.sc.tasks.run(func(ctx context.Context) {
-			for batch := r.take(d.Shard); batch != nil; batch = r.take(d.Shard) {
+			for batch := r.take(route); batch != nil; batch = r.take(route) {
 				r.send(ctx, batch)
 			}
 		})
@@ -88,14 +92,14 @@ func (r *renewals) join(d *kvdpb.Descriptor, id int64) *renewal {
 	return batch
 }
 
-// take closes and returns a shard's open batch. If there is none, the sender must exit.
-func (r *renewals) take(shard uint64) *renewal {
+// take closes and returns a route's open batch. If there is none, the sender must exit.
+func (r *renewals) take(route renewalRoute) *renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	batch := r.next[shard]
-	r.next[shard] = nil
+	batch := r.next[route]
+	r.next[route] = nil
 	if batch == nil {
-		delete(r.next, shard)
+		delete(r.next, route)
 	}
 	return batch
 }

@@ -79,6 +79,25 @@ func TestKeepAlivesShareOnlyCallsThatAreSentAfterTheyArrive(t *testing.T) {
 	})
 }
 
+// A planned handover does not end the calls to the previous owner.
+func TestKeepAliveDoesNotWaitForBatchAtPreviousOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, previous, next := newWorld(t, 3), &renewingOwner{release: make(chan struct{})}, &renewingOwner{release: make(chan struct{})}
+		close(next.release)
+		w.shards[100].lease = func(ctx context.Context, member uint64, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+			return map[uint64]*renewingOwner{1: previous, 3: next}[member].serve(ctx, member, call)
+		}
+		stuck := startKeepAlive(t.Context(), w.member(2).router, 1, 1)
+		w.setOwner(100, 3)
+		later := startKeepAlive(t.Context(), w.member(2).router, 3, 1)
+		served := len(later)
+		close(previous.release)
+		require.NoError(t, <-stuck)
+		require.NoError(t, <-later)
+		require.Equal(t, 1, served)
+	})
+}
+
 func TestKeepAlivesAreNotBatchedBelowLevel11(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorldWith(t, 2, func(cfg *Config) { cfg.Level = func() version.Level { return version.Level10 } })

@@ -43,7 +43,7 @@ func New(cfg Config) *Router {
 	r.shardClient.flight.New = func() any { return newFlight() }
 	r.shardClient.routes.ownerChanged = cfg.OwnerLearned
 	r.announcer = &announcer{sc: r.shardClient, unsent: map[uint64][]*kvdpb.AnnouncedClaim{}}
-	r.renewals = &renewals{sc: r.shardClient, next: map[uint64]*renewal{}}
+	r.renewals = &renewals{sc: r.shardClient, next: map[renewalRoute]*renewal{}}
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
