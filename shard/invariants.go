@@ -1,7 +1,10 @@
 package shard
 
 import (
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -111,7 +114,21 @@ func (m *machine) checkEvents(events []Event, after int64) {
 // checkReply asserts that a linearizable read returns nothing newer than its revision.
 func (r *read) checkReply(reply *Reply) {
 	for _, kv := range reply.Range.GetKvs() {
-		invariants.Assert(kv.ModRevision <= reply.Revision,
-			"shard: a read at revision %d returns %q at revision %d", reply.Revision, kv.Key, kv.ModRevision)
+		checkKey(kv, reply.Revision)
 	}
+}
+
+func checkKey(kv *mvccpb.KeyValue, revision int64) {
+	invariants.Assert(kv.ModRevision <= revision, "shard: a read at revision %d returns %q at revision %d", revision, kv.Key, kv.ModRevision)
+}
+
+// checkedSink checks the keys that go to a sink instead of the reply.
+type checkedSink struct {
+	eval.Sink
+	revision int64
+}
+
+func (s checkedSink) Add(kv *mvccpb.KeyValue) {
+	checkKey(kv, s.revision)
+	s.Sink.Add(kv)
 }

@@ -32,7 +32,7 @@ var maxLines = map[string]int{
 	"proto":     250,
 	"router":    10_300,
 	"server":    14_700,
-	"shard":     27_550,
+	"shard":     27_600,
 	"version":   350,
 	"watch":     7_300,
 }
