@@ -127,9 +127,8 @@ else
 	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test test-units test-firstday test-choice
 
 # Most of the first run goes to the compiler and the linker. The binaries get the tag of the unit tests, so that each package is
-# compiled only once. Both tools use less CPU time without debug information and inlining, on one thread, and with little garbage
-# collection.
-test: GOFLAGS += -tags=kvd_invariants '-gcflags=$(MODULE)/...=-dwarf=false -l' '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
+# compiled only once. Both tools use less CPU time without debug information, on one thread, and with little garbage collection.
+test: GOFLAGS += -tags=kvd_invariants -gcflags=$(MODULE)/...=-dwarf=false '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
 endif
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
