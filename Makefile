@@ -124,11 +124,11 @@ ifdef RACE
 	$(MAKE) -j2 -o build test-firstday test-choice
 else
 	go build -buildvcs=false -ldflags '-s -w $(LDFLAGS)' -o .tools/test/ ./cmd/kvd ./cmd/kvctl
-	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test test-units test-firstday test-choice
+	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test GUIDES='-run Readme' test-units test-firstday test-choice
 
 # Most of the first run goes to the compiler and the linker. The binaries get the tag of the unit tests, so that each package is
 # compiled only once. Both tools use less CPU time without debug information, on one thread, and with little garbage collection.
-test: GOFLAGS += -tags=kvd_invariants -gcflags=$(MODULE)/...=-dwarf=false '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
+test: GOFLAGS += -tags=kvd_invariants -gcflags=$(MODULE)/...=-dwarf=false '-toolexec=env GOMAXPROCS=1 GOGC=300'
 endif
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
@@ -140,8 +140,9 @@ test-units:
 	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(UNIT_FLAGS) -timeout 20m $(ARGS) $(UNITS)
 
 # The kubeadm guide's test builds etcd, so test-others runs it.
+GUIDES := -skip Kubeadm
 test-firstday: build
-	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m -skip Kubeadm $(ARGS) ./tests/firstday
+	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(GUIDES) $(ARGS) ./tests/firstday
 
 test-choice: build
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
