@@ -91,8 +91,9 @@ test-etcd-further: build
 TEST_BINARIES := bin
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURDIR)/$(TEST_BINARIES)/kvctl
 
-# Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/clients|tests/console|tests/damage|tests/e2e|tests/migrate|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
+# Packages whose tests need no cluster of processes. Those below tests/ are test tools and models, and run only with RACE=1, as in CI.
+CLUSTER_SUITES := chaos|clients|console|damage|e2e|migrate|firstday|powerloss|promised|upgrade
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/$(if $(RACE),($(CLUSTER_SUITES)))|internal/lint|packaging)')
 # The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -123,11 +124,12 @@ ifdef RACE
 	$(MAKE) -j2 -o build test-firstday test-choice
 else
 	go build -buildvcs=false -ldflags '-s -w $(LDFLAGS)' -o .tools/test/ ./cmd/kvd ./cmd/kvctl
-	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test test-units test-firstday test-choice
+	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test GUIDES='-run Readme' test-units test-firstday test-choice
 
 # Most of the first run goes to the compiler and the linker. The binaries get the tag of the unit tests, so that each package is
-# compiled only once. Both tools use less CPU time without debug information, on one thread, and with little garbage collection.
-test: GOFLAGS += -tags=kvd_invariants -gcflags=$(MODULE)/...=-dwarf=false '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
+# compiled only once. Both tools use less CPU time without debug information and inlining, on one thread, and with little garbage
+# collection. Dependencies keep their flags, so that those compiled by make build are reused.
+test: GOFLAGS += -tags=kvd_invariants '-gcflags=$(MODULE)/...=-dwarf=false -l' '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
 endif
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
@@ -140,7 +142,7 @@ test-units:
 
 # The kubeadm guide's test builds etcd, so test-others runs it.
 test-firstday: build
-	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m -skip Kubeadm $(ARGS) ./tests/firstday
+	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m -skip Kubeadm $(GUIDES) $(ARGS) ./tests/firstday
 
 test-choice: build
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
