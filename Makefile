@@ -115,7 +115,7 @@ SLOW := $(call any_of,TestRestoresAreExactOverASimulatedMonth TestOverloadedShar
   TestEmptyBootDoesNotOutdateTheRealDirectories TestClusterRejectsOldMembersAfterCompatibilityLevelRises \
   TestKeyChangedTwiceInOneRevisionSurvivesSplitAndMerge TestRemovedMemberStaysListedWhileItHasTheOnlyCopy \
   TestLearnerIsPromotedOnlyWithItsData TestMemberWithHighestIDCanBeReplaced TestEveryMemberServesTxnsWithLargeResponses \
-  TestLargeDeletesBehaveLikeOrdinaryDeletes)
+  TestLargeDeletesBehaveLikeOrdinaryDeletes TestCorruptionNeverLosesEntriesSilently)
 
 .PHONY: test test-units test-firstday test-choice
 test: $(if $(RACE),gcc build,go) ## Run the unit tests and a few cluster tests. RACE=1 adds slow tests and the race detector, which needs gcc.
