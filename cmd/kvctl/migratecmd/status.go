@@ -293,7 +293,7 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	case s.byMembers:
 		s.Next = step("switch") + ", once " + s.cluster.Command("standby status") + " shows that the standby is current"
 	case s.FedAgo < 0 || s.FedAgo > silent.Seconds():
-		s.Next = step("start") + ": replication is not running"
+		s.Next = step("start") + ": nobody feeds the standby"
 	case s.Phase != string(migrateclient.Following):
 		s.Next = "wait until the initial copy is complete"
 	case s.Lag > 0:

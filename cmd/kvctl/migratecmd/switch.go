@@ -202,7 +202,7 @@ cutover, use kvctl migrate back.`,
 			case m.now.Standby.Follower != nil && !m.now.Standby.Follower.Stopped:
 				reporter.say("The source accepts writes. The standby's members resume following it within a minute.")
 			default:
-				reporter.say("The source accepts writes, and replication is not running. Run %s to resume it.",
+				reporter.say("The source accepts writes, and nobody feeds the standby. Run %s to resume replication.",
 					m.cluster.Command("migrate start"))
 			}
 			reporter.write(map[string]any{"aborted": true, "source_foreign": err != nil})
