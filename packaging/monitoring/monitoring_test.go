@@ -14,7 +14,7 @@ import (
 )
 
 // served returns the metric names that dashboards and alerts may use. Most come from
-// docs/monitoring.md, which a test in server/metrics keeps complete. The rest are the tenant
+// docs/monitoring.md, which a test in tests/e2e keeps complete. The rest are the tenant
 // metrics, Prometheus's "up", and the process and Kubernetes metrics.
 func served(t *testing.T) map[string]bool {
 	page, err := os.ReadFile("../../docs/monitoring.md")
