@@ -38,6 +38,9 @@ func NewFleet(client *clientv3.Client, global *command.GlobalFlags) tenantclient
 }
 
 func (t tenantCommands) withFleet(cmd *cobra.Command, work func(f tenantclient.Fleet, asJSON bool) error) error {
+	if err := t.useFirstEndpoint(cmd); err != nil {
+		return err
+	}
 	return cli.WithFormat(cmd, t.global, func(_ context.Context, client *clientv3.Client, asJSON bool) error {
 		return cli.ExplainTenantError(work(NewFleet(client, t.global), asJSON))
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -51,10 +52,28 @@ func (t tenantCommands) withAdmin(cmd *cobra.Command, work func(ctx context.Cont
 	})
 }
 
+// useFirstEndpoint restricts the command to the first reachable endpoint. Each member translates
+// port numbers with its own --tenant-ports, and these ranges differ if members share a machine.
+func (t tenantCommands) useFirstEndpoint(cmd *cobra.Command) error {
+	config, err := cli.ClientConfig(cmd, t.global)
+	if err != nil || len(config.Endpoints) == 1 {
+		return err
+	}
+	if first := slices.Index(cli.ReachEach(cmd.Context(), *config, cli.ReachTimeout(t.global)), nil); first >= 0 {
+		t.global.Endpoints = config.Endpoints[first : first+1]
+	}
+	return nil
+}
+
 // change sends one request that changes a tenant, and prints the result. settings are those in the
 // request, or nil.
 func (t tenantCommands) change(cmd *cobra.Command, settings *kvdpb.TenantSettings, call func(context.Context,
 	kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error), words func(*kvdpb.TenantResponse) string) error {
+	if settings.GetPortNumber() != 0 {
+		if err := t.useFirstEndpoint(cmd); err != nil {
+			return err
+		}
+	}
 	return t.withAdmin(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := call(ctx, admin)
 		if err == nil {

@@ -58,3 +58,18 @@ func TestKvctlTenantApplyMakesTenantsMatchTheGivenFile(t *testing.T) {
 	require.Regexp(t, `"Auth/UserAdd".*"bob".*"user": ?"root".*"127\.0\.0\.1:\d+".*"tenant": ?"a"`, log)
 	require.NotContains(t, log, "hunter2")
 }
+
+// Members on one machine have different port ranges, and gRPC starts at a random endpoint.
+func TestPortNumbersMeanTheSameInEveryRunWithSeveralEndpoints(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{Members: 3, TenantPorts: 1})
+	url := h.Members[0].TenantURL(1)
+	port := "--port=" + url[strings.LastIndexByte(url, ':')+1:]
+	h.run("tenant create a " + port)
+	file := filepath.Join(t.TempDir(), "tenants.yaml")
+	require.NoError(t, os.WriteFile(file, []byte(h.run("tenant export")), 0o600))
+	for range 5 {
+		require.Contains(t, h.run("tenant apply -f "+file), "No changes")
+		h.run("tenant set a " + port)
+	}
+}
