@@ -416,9 +416,11 @@ type RecoveredCluster struct {
 	// inexact says why the partial transactions cannot be reverted exactly, or is empty. choice is
 	// then what the recovery does instead, and rewind lists the keys that PARTIAL_REWIND reverts.
 	// rewind is unset if that is impossible.
-	Inexact       string        `protobuf:"bytes,21,opt,name=inexact,proto3" json:"inexact,omitempty"`
-	Choice        PartialChoice `protobuf:"varint,22,opt,name=choice,proto3,enum=kvdpb.PartialChoice" json:"choice,omitempty"`
-	Rewind        *Revert       `protobuf:"bytes,23,opt,name=rewind,proto3" json:"rewind,omitempty"`
+	Inexact string        `protobuf:"bytes,21,opt,name=inexact,proto3" json:"inexact,omitempty"`
+	Choice  PartialChoice `protobuf:"varint,22,opt,name=choice,proto3,enum=kvdpb.PartialChoice" json:"choice,omitempty"`
+	Rewind  *Revert       `protobuf:"bytes,23,opt,name=rewind,proto3" json:"rewind,omitempty"`
+	// deleted means that the tenant was deleted before the recovery. Another tenant may have its name.
+	Deleted       bool `protobuf:"varint,24,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -563,6 +565,13 @@ func (x *RecoveredCluster) GetRewind() *Revert {
 		return x.Rewind
 	}
 	return nil
+}
+
+func (x *RecoveredCluster) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
 }
 
 // Revert describes the keys that get their earlier values back.
@@ -2338,7 +2347,7 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\fRecoveryPlan\x12!\n" +
 	"\x04lost\x18\x01 \x03(\v2\r.kvdpb.MemberR\x04lost\x12+\n" +
 	"\tsurvivors\x18\x02 \x03(\v2\r.kvdpb.MemberR\tsurvivors\x123\n" +
-	"\bclusters\x18\x03 \x03(\v2\x17.kvdpb.RecoveredClusterR\bclusters\"\xeb\x04\n" +
+	"\bclusters\x18\x03 \x03(\v2\x17.kvdpb.RecoveredClusterR\bclusters\"\x85\x05\n" +
 	"\x10RecoveredCluster\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aremoved\x18\x02 \x01(\bR\aremoved\x12!\n" +
@@ -2357,7 +2366,8 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\breverted\x18\x14 \x01(\v2\r.kvdpb.RevertR\breverted\x12\x18\n" +
 	"\ainexact\x18\x15 \x01(\tR\ainexact\x12,\n" +
 	"\x06choice\x18\x16 \x01(\x0e2\x14.kvdpb.PartialChoiceR\x06choice\x12%\n" +
-	"\x06rewind\x18\x17 \x01(\v2\r.kvdpb.RevertR\x06rewind\"r\n" +
+	"\x06rewind\x18\x17 \x01(\v2\r.kvdpb.RevertR\x06rewind\x12\x18\n" +
+	"\adeleted\x18\x18 \x01(\bR\adeleted\"r\n" +
 	"\x06Revert\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\fR\x04keys\x12 \n" +

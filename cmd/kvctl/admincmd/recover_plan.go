@@ -38,7 +38,12 @@ func describePlan(p *kvdpb.RecoveryPlan) string {
 	var intact int
 	for _, c := range p.Clusters {
 		tenant := output.FormatKey([]byte(c.Tenant))
+		if c.Deleted {
+			tenant += " (deleted earlier)"
+		}
 		switch {
+		case c.Removed && c.Deleted:
+			fmt.Fprintf(&b, "\nTenant %s has no replica left, and can no longer be undeleted.\n", tenant)
 		case c.Removed:
 			fmt.Fprintf(&b, "\nTenant %s has no replica left, and is deleted. To restore it from a backup afterwards:\n", tenant)
 			fmt.Fprintf(&b, "  kvctl backup rebuild %s --only %s\n", backupOf(p.Clusters[0]), output.ShellWord(c.Tenant))
@@ -101,6 +106,9 @@ func describeCluster(b *strings.Builder, p *kvdpb.RecoveryPlan, c *kvdpb.Recover
 		b.WriteString("\nIf keys survive but their lease does not, the lease is granted again with a TTL of 60 seconds.\n")
 	}
 	describePartial(b, c)
+	if c.Deleted {
+		return // a command with its name could reach another tenant
+	}
 	var prefixes []string
 	for _, r := range c.Ranges {
 		if prefix, ok := commonPrefix(r); ok && isEmpty(r) && !slices.Contains(prefixes, prefix) {

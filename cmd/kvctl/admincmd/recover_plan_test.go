@@ -54,6 +54,17 @@ func TestPlanNamesEachLossAndItsRemedy(t *testing.T) {
 	}
 }
 
+func TestPlanMarksTenantsThatWereDeletedEarlier(t *testing.T) {
+	empty := []*kvdpb.RecoveredRange{{Start: keyspace.Min(), End: keyspace.Max(), Outcome: kvdpb.RecoveredRange_EMPTY}}
+	text := describePlan(&kvdpb.RecoveryPlan{Clusters: []*kvdpb.RecoveredCluster{
+		{StateIntact: true}, {Tenant: "a"}, {Tenant: "a", Deleted: true, Ranges: empty}, {Tenant: "b", Deleted: true, Removed: true},
+	}})
+	require.Contains(t, text, "Tenant a\n")
+	require.Contains(t, text, "Tenant a (deleted earlier)\n")
+	require.Contains(t, text, "Tenant b (deleted earlier) has no replica left")
+	require.NotContains(t, text, "kvctl", "a command with a deleted tenant's name could change its successor")
+}
+
 func TestAbandonedStandbyIsNotReportedAsServing(t *testing.T) {
 	plan := &kvdpb.RecoveryPlan{Clusters: []*kvdpb.RecoveredCluster{{AbandonsStandby: true}}}
 	require.Contains(t, describePlan(plan), "with a new cluster")

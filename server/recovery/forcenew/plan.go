@@ -156,6 +156,7 @@ func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor)
 		member, _ := clusterstate.TenantMemberOn(next, s.host)
 		return member != s.Member
 	}))
+	deleted := t.State == kvdpb.Tenant_DELETED
 	switch {
 	case !affected && (c == nil || len(c.members) == len(peersOf(c.old))):
 		next = t
@@ -163,10 +164,10 @@ func (p *Plan) addTenant(t *kvdpb.Tenant, hosts *clusterPlan, found []*survivor)
 	case p.forced && (c == nil || c.count(kvdpb.RecoveredRange_EMPTY) > 0):
 		next, p.skipped = t, append(p.skipped, t.Name)
 	case c == nil:
-		p.Summary.Clusters = append(p.Summary.Clusters, &kvdpb.RecoveredCluster{Tenant: t.Name, Removed: true})
+		p.Summary.Clusters = append(p.Summary.Clusters, &kvdpb.RecoveredCluster{Tenant: t.Name, Deleted: deleted, Removed: true})
 		hosts.drop = append(hosts.drop, next)
 	default:
-		c.summary.Tenant, c.record = t.Name, next
+		c.summary.Tenant, c.summary.Deleted, c.record = t.Name, deleted, next
 		p.clusters, p.Summary.Clusters = append(p.clusters, c), append(p.Summary.Clusters, c.summary)
 		for member, tenantMember := range clusterstate.TenantMembers(next) {
 			if c.members[member] == nil && (tenantMember.Replica != 0 || slices.Contains(c.lost, member)) {

@@ -156,8 +156,11 @@ func TestTenantsCannotShareAPortAndCanBeRestoredRepeatedly(t *testing.T) {
 func TestTenantIsSavedAndRecoveredFromASurvivorThatRestartedWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
-	h.run("tenant create a")
 	survivor := h.Members[0]
+	h.run("tenant create old")
+	h.put(h.client("old", nil, survivor), "k", "v")
+	h.run("tenant delete old")
+	h.run("tenant create a")
 	h.put(h.client("a", nil, survivor), "k", "kept")
 	require.Equal(t, "kept", h.value(h.client("a", nil, survivor), "k"))
 	for _, m := range h.Members[1:] {
@@ -178,7 +181,9 @@ func TestTenantIsSavedAndRecoveredFromASurvivorThatRestartedWithoutQuorum(t *tes
 	require.NoError(t, err)
 	require.Len(t, saved, 1)
 
-	kvctl("recover", "--yes", "--lost", h.Members[1].Name+","+h.Members[2].Name)
+	plan := kvctl("recover", "--yes", "--lost", h.Members[1].Name+","+h.Members[2].Name)
+	require.Contains(t, plan, "Tenant a\n")
+	require.Contains(t, plan, "Tenant old (deleted earlier)")
 	require.Contains(t, kvctl("--tenant", "a", "get", "k"), "kept")
 	kvctl("tenant", "create", "copy", "--from", saved[0])
 	require.Contains(t, kvctl("--tenant", "copy", "get", "k"), "kept")
