@@ -205,7 +205,8 @@ func showBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 		return err
 	}
 	if len(b.TenantProblems) > 0 {
-		return fmt.Errorf("the backup of %s is missing or failing. Fix the cause, or leave all tenants out with: kvctl backup start URL --tenants=false",
+		return fmt.Errorf("the backup of %s is missing or failing. If it has just started, check again shortly. "+
+			"Otherwise fix the cause, or leave all tenants out with: kvctl backup start URL --tenants=false",
 			output.OneLine(backupclient.DescribeTenants(slices.Sorted(maps.Keys(b.TenantProblems)))))
 	}
 	return b.unlisted

@@ -151,7 +151,7 @@ highest revision is restored. If the choice is ambiguous, the command fails and 
 				zap.Int64("revision", done.Revision), zap.Int64("compact-revision", done.Compacted),
 				zap.Int("shards", done.Shards), zap.Int("leases", done.Leases))
 			logger.Info(noSettingsNote)
-			return nil
+			return printRestored(cmd, cfg, done)
 		},
 	}
 	const name, url = "default", "http://localhost:2380"
@@ -206,5 +206,17 @@ func restoreOnTerminal(cmd *cobra.Command, cfg backup.RestoreConfig) error {
 	fmt.Fprintf(terminal, "Restored %s to %s at revision %d, with %s and %s.\nThe directory belongs to member %x of cluster %x.\n",
 		cfg.File, cfg.DataDir, done.Revision, output.FormatCount(done.Shards, "shard"), output.FormatCount(done.Leases, "lease"), done.MemberID, done.ClusterID)
 	output.Note(terminal, noSettingsNote)
-	return nil
+	return printRestored(cmd, cfg, done)
+}
+
+// printRestored prints the result of a restore with -w json. Like etcdutl, the other formats leave
+// the standard output empty.
+func printRestored(cmd *cobra.Command, cfg backup.RestoreConfig, done *backup.Restored) error {
+	if !cli.WantsJSON(cmd) {
+		return nil
+	}
+	return json.NewEncoder(cmd.OutOrStdout()).Encode(map[string]any{
+		"path": cfg.File, "dataDir": cfg.DataDir, "revision": done.Revision, "compactRevision": done.Compacted,
+		"clusterId": fmt.Sprintf("%x", done.ClusterID), "memberId": fmt.Sprintf("%x", done.MemberID),
+	})
 }

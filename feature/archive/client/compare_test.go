@@ -30,6 +30,15 @@ func TestRebuildFailsIfExistingTenantIsNewerThanRequestedTime(t *testing.T) {
 	require.Contains(t, strings.Join(w.said, "\n"), "Tenant idle: FAILED: it exists, and has other data")
 }
 
+func TestRebuildOfOneTenantBeforeItsBackupSuggestsAnotherTimeline(t *testing.T) {
+	f, w := &files{t: t}, newWorld(t)
+	record := &kvdpb.ArchiveTenant{Name: "a", ClusterId: 1, Limits: tenantspec.DefaultLimits()}
+	f.add("", 0, 300, []string{"host"}, &kvdpb.ArchiveConfig{AtMs: at(0).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{record}})
+	f.add("kvd-tenants/a-0000000000000001/", 200, 300, []string{"a"}, &kvdpb.ArchiveConfig{AtMs: at(200).UnixMilli()})
+	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"a"}, At: at(100)}))
+	require.Contains(t, strings.Join(w.said, "\n"), "add --timeline")
+}
+
 func TestRebuildWarnsIfHostClusterKeysWereNotRestored(t *testing.T) {
 	f, w := newFiles(t), newWorld(t)
 	w.clusters[""].revision = 1

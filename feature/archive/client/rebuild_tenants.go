@@ -258,6 +258,10 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	}
 	var warning string
 	if p.wanted, warning, err = p.from.Resolve(ctx, archive.Point{Time: r.At}); err != nil {
+		if p.named {
+			return nil, fmt.Errorf("%w. For a time before the host cluster was restored, add --timeline; "+
+				"kvctl backup list shows the choices", err)
+		}
 		return nil, fmt.Errorf("%w. To restore another state of this tenant, use --only %s", err, p.record.Name)
 	}
 	p.warn(warning)
