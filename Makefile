@@ -94,7 +94,7 @@ CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURD
 # Packages whose tests need no cluster of processes. Those below tests/ are test tools and models, and run only with RACE=1, as in CI.
 CLUSTER_SUITES := chaos|clients|console|damage|e2e|migrate|firstday|powerloss|promised|upgrade
 UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/$(if $(RACE),($(CLUSTER_SUITES)))|internal/lint|packaging)')
-# The tests of tests/e2e that make test runs. make test-long runs the others.
+# The tests of tests/e2e that make test RACE=1 runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
 # $(call any_of,WORDS) is a regular expression that matches each of the words.
@@ -118,13 +118,13 @@ SLOW := $(call any_of,TestRestoresAreExactOverASimulatedMonth TestOverloadedShar
   TestLargeDeletesBehaveLikeOrdinaryDeletes TestCorruptionNeverLosesEntriesSilently)
 
 .PHONY: test test-units test-firstday test-choice
-test: $(if $(RACE),gcc build,go) ## Run the unit tests and a few cluster tests. RACE=1 adds slow tests and the race detector, which needs gcc.
+test: $(if $(RACE),gcc build,go) ## Run the unit tests and the README's commands. RACE=1 adds slow tests and the race detector, which needs gcc.
 ifdef RACE
 	$(MAKE) test-units
 	$(MAKE) -j2 -o build test-firstday test-choice
 else
 	go build -buildvcs=false -ldflags '-s -w $(LDFLAGS)' -o .tools/test/ ./cmd/kvd ./cmd/kvctl
-	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test GUIDES='-run Readme' test-units test-firstday test-choice
+	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test GUIDES='-run Readme' test-units test-firstday
 
 # Most of the first run goes to the compiler and the linker. The binaries get the tag of the unit tests, so that each package is
 # compiled only once. Both tools use less CPU time without debug information and inlining, on one thread, and with little garbage
