@@ -50,9 +50,10 @@ func (o *operator) undo() {
 
 	standby.await("kvctl backup restore file:///mnt/standby -o before.db --at " + at.Format(time.RFC3339))
 	o.run("etcdutl snapshot restore before.db --data-dir restored")
-	defer o.background("restored", "exec etcd --data-dir /run/node/restored --listen-peer-urls http://127.0.0.1:42380 "+
-		"--listen-client-urls http://127.0.0.1:42379 --advertise-client-urls http://127.0.0.1:42379")()
-	(&machine{t: o.t}).await(`get() { kvctl --endpoints 127.0.0.1:42379 get "$@" >value; }
+	// The ports are below the ephemeral range, so no outgoing connection can take them.
+	defer o.background("restored", "exec etcd --data-dir /run/node/restored --listen-peer-urls http://127.0.0.1:13380 "+
+		"--listen-client-urls http://127.0.0.1:13379 --advertise-client-urls http://127.0.0.1:13379")()
+	(&machine{t: o.t}).await(`get() { kvctl --endpoints 127.0.0.1:13379 get "$@" >value; }
 		get /registry/namespaces/shop; grep -a Active value
 		get /registry/pods/shop/ --prefix --keys-only; test $(grep -c web value) = 2`)
 
