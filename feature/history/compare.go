@@ -29,6 +29,8 @@ type comparison struct {
 	changed func(*Difference)
 	// anyKey is set once the comparison has seen any of the selected keys.
 	anyKey bool
+	// refusal describes the namespace that was last checked for stalled objects.
+	refusal refusal
 }
 
 // differences iterates over the keys that the undo affects, in key order.
@@ -98,7 +100,7 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 		if err != nil {
 			return nil, err
 		}
-		if inScope && d.Left == "" && !d.unchangedSinceUntil(present) {
+		if inScope && d.Left == "" && !d.unchangedSinceUntil(present) && !d.stillTerminating(present) {
 			inScope = !d.isRestored(present)
 			d.Left = leftSince
 		}
@@ -181,12 +183,16 @@ func (c *comparison) markExisting(o *object) {
 }
 
 // inScope reports whether the undo covers a key that has changed since the revision to restore. It
-// also sets d.Lease and, if the key must be skipped, d.Left.
+// also sets d.stalled, d.Lease and, if the key must be skipped, d.Left.
 func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
-	switch {
-	case c.req.DeletedOnly && c.req.Reverses == 0 && d.Now != nil && !d.cancels:
+	if c.req.Namespace != "" && !d.object().in(c.req.Namespace) {
 		return false, nil
-	case c.req.Namespace != "" && !d.object().in(c.req.Namespace):
+	}
+	var err error
+	if d.stalled, err = c.stalled(ctx, d); err != nil {
+		return false, err
+	}
+	if c.req.DeletedOnly && c.req.Reverses == 0 && d.Now != nil && !d.cancels && !d.stalled {
 		return false, nil
 	}
 	if c.req.WrittenByUndo {

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -56,6 +57,22 @@ func TestUndoCancelsDeletionInProgress(t *testing.T) {
 	require.Equal(t, done.First, now[shopKey].ModRevision, "a terminating namespace comes first")
 	require.Less(t, now[claim].CreateRevision, to, "deleting a claim would release its volume")
 	require.Greater(t, now[pod].CreateRevision, until, "a kubelet starts only a new pod")
+}
+
+func TestUndoOverwritesOnlyATerminatingNamespaceThatChangedAfterThePlan(t *testing.T) {
+	active, edited := shopNamespace(), shopNamespace()+statusUpdate
+	for since, want := range map[string]string{shopNamespace("deleting") + statusUpdate: active, edited: edited} {
+		synctest.Test(t, func(t *testing.T) {
+			m := undotest.New()
+			req := shopRequest(m.Put(shopKey, active, 0))
+			req.Until = m.Put(shopKey, shopNamespace("deleting"), 0)
+			m.Put(shopKey, since, 0)
+
+			plan, done := planAndWrite(t, m, req)
+			require.Equal(t, want, string(m.States[m.Newest()][shopKey].Value))
+			require.Equal(t, keysOf(plan.Total), done.Written)
+		})
+	}
 }
 
 func TestUndoOfEncryptedNamespace(t *testing.T) {

@@ -27,6 +27,8 @@ type Difference struct {
 	step bool
 	// cancels is set if the write cancels the deletion of a Kubernetes object.
 	cancels bool
+	// stalled is set for a Kubernetes object whose controller may have stopped creating pods.
+	stalled bool
 }
 
 // Reasons for skipping a key. They are printed after "1 key, " or "2 keys, ".
@@ -61,12 +63,13 @@ func (d *Difference) object() *object {
 
 // replaced reports whether the current object must be deleted before the earlier one is restored.
 // That is so if it was recreated with a new UID, so that Kubernetes treats it as a different
-// object. It is also so for a terminating pod, which a kubelet would never start again.
+// object. It is also so for a terminating pod, which a kubelet would never start again, and
+// for a stalled object.
 func (d *Difference) replaced() bool {
 	if d.then == nil || d.now == nil || d.then.encrypted != d.now.encrypted {
 		return false
 	}
-	return d.then.uid != d.now.uid || d.cancels && d.now.is(kindPod)
+	return d.then.uid != d.now.uid || d.cancels && d.now.is(kindPod) || d.stalled
 }
 
 // terminating reports whether Kubernetes has begun to delete the object since the revision to
@@ -80,6 +83,14 @@ func (d *Difference) terminating(namespace string) bool {
 		return d.now.isNamespace(namespace) && d.Then.CreateRevision == d.Now.CreateRevision
 	}
 	return d.then.uid == d.now.uid && (d.now.deleting || d.now.finalized && !d.then.finalized)
+}
+
+// stillTerminating reports whether d cancels the deletion of a namespace whose current version,
+// present, is terminating too. Kubernetes updates a namespace while it deletes it. The undo
+// overwrites these updates, because it must not restore objects in a terminating namespace.
+func (d *Difference) stillTerminating(present *mvccpb.KeyValue) bool {
+	latest := Difference{Then: d.Then, Now: present, then: d.then, now: objectOf(present)}
+	return d.cancels && d.then.is(kindNamespace) && !d.isRestored(present) && latest.terminating(d.then.name)
 }
 
 // unchangedSinceUntil reports whether the key's current version, present, is still the version that

@@ -33,9 +33,11 @@
 //   - The garbage collector deletes objects whose owner it cannot find.
 //   - A deleted namespace is written last: while it is missing, controllers create nothing in it.
 //   - A terminating namespace is written first: Kubernetes deletes whatever is restored in it.
+//     It is written even if Kubernetes has updated it since Until.
 //
 // Kubernetes marks an object for deletion before it deletes the key. Such an object counts as
-// deleted, and [FindDeletion] finds the write that marked it.
+// deleted, and [FindDeletion] finds the write that marked it. An object whose pods a terminating
+// namespace has refused counts as deleted too (stalled.go).
 //
 // # Undo into etcd
 //

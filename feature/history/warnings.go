@@ -16,6 +16,7 @@ const (
 		"but Kubernetes may delete more objects for a few seconds, so check the result"
 	warnEncrypted = "encrypted and changed, so Kubernetes may be deleting them: " +
 		"to cancel that, revert them with an undo that is not limited to deleted keys"
+	warnStalled  = "without pods since the deletion: the undo deletes and recreates these objects, so that Kubernetes starts new pods"
 	warnDeleting = "already being deleted at that time: Kubernetes will finish the deletion, so choose an earlier time"
 	warnOrphan   = "owned by an object that is not among these keys: unless the owner exists elsewhere, Kubernetes deletes its dependents"
 
@@ -54,6 +55,8 @@ func (s *survey) noteWritten(d *Difference) {
 	case d.cancels:
 		s.note(warnCanceled, string(d.Key))
 		s.outlook.cancelsNamespace = s.outlook.cancelsNamespace || d.then.is(kindNamespace)
+	case d.stalled:
+		s.note(warnStalled, string(d.Key))
 	case d.then != nil && d.then.deleting:
 		s.note(warnDeleting, string(d.Key))
 	case d.Now == nil && d.then.is(kindClaim):
@@ -111,6 +114,6 @@ func (s *survey) warnings() (all []*kvdpb.UndoNote) {
 	if s.outlook.hasVolumes {
 		delete(s.notes, warnClaims)
 	}
-	all = append(all, s.notesOf(warnCanceled, warnEncrypted, warnDeleting, warnOrphan)...)
+	all = append(all, s.notesOf(warnCanceled, warnStalled, warnEncrypted, warnDeleting, warnOrphan)...)
 	return append(all, s.notesOf(append(s.outlook.lostVolumes, warnMoreVolumes, warnEncryptedVolume, warnClaims)...)...)
 }

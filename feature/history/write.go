@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -46,6 +47,10 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 		if err := w.level(ctx, level); err != nil {
 			_ = w.report(false) // the caller needs the last revision to reverse the undo, but may be gone
 			return err
+		}
+		if level < 0 {
+			// Controllers would stall if an API server still saw the namespace as terminating.
+			timeutil.Sleep(ctx, noticeTime)
 		}
 	}
 	return w.report(true)
@@ -126,6 +131,9 @@ func (w *writer) object(ctx context.Context, d *Difference) error {
 	}
 	if remove.Left != "" {
 		return nil
+	}
+	if d.stalled && d.now.kind == "Job" {
+		timeutil.Sleep(ctx, noticeTime) // its controller must find it missing
 	}
 	return w.part(ctx, []*Difference{{Key: d.Key, Then: d.Then, Lease: d.Lease, then: d.then}})
 }
@@ -216,12 +224,16 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	var changed, done []*Difference
 	written := int64(0)
 	for i, d := range others {
-		if !d.isRestored(values[i]) {
+		switch {
+		case d.isRestored(values[i]):
+			done = append(done, d)
+			written = max(written, values[i].GetModRevision())
+		case d.stillTerminating(values[i]):
+			d.Now = values[i]
+			same = append(same, d)
+		default:
 			changed = append(changed, d)
-			continue
 		}
-		done = append(done, d)
-		written = max(written, values[i].GetModRevision())
 	}
 	if err := w.leave(changed, leftSince); err != nil {
 		return nil, err

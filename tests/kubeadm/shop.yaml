@@ -20,6 +20,30 @@ spec:
       tolerations: [{operator: Exists}]
       containers: [{name: web, image: "localhost/pause:1", imagePullPolicy: Never}]
 ---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: agent, namespace: shop}
+spec:
+  selector: {matchLabels: {app: agent}}
+  template:
+    metadata: {labels: {app: agent}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      tolerations: [{operator: Exists}]
+      containers: [{name: agent, image: "localhost/pause:1", imagePullPolicy: Never}]
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: import, namespace: shop}
+spec:
+  completions: 100 # a stopped pod counts as completed
+  template:
+    spec:
+      restartPolicy: Never
+      terminationGracePeriodSeconds: 1
+      tolerations: [{operator: Exists}]
+      containers: [{name: import, image: "localhost/pause:1", imagePullPolicy: Never}]
+---
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data, namespace: shop}

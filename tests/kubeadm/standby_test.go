@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// undo follows docs/standby.md while stock etcd serves the API server. It undoes a finished and an
-// unfinished deletion of a namespace, and restores the state before the first.
+// undo follows docs/standby.md while stock etcd serves the API server. It undoes a finished and two
+// unfinished deletions of a namespace, and restores the state before the first.
 func (o *operator) undo() {
 	guide := readPage(o.t, "standby.md")
 	start := o.block(guide, "kvd --standby-of https://127.0.0.1:2379")
@@ -39,7 +39,18 @@ func (o *operator) undo() {
 	o.awaitShop()
 	require.Equal(o.t, before, o.run(objects))
 
-	// A finalizer keeps the namespace terminating.
+	// Kubernetes deletes all pods first. Meanwhile, the namespace refuses their replacements.
+	pod := strings.TrimSpace(o.run("kubectl -n shop get pods -l app=web -o jsonpath='{.items[0].metadata.name}'"))
+	o.run(`kubectl -n shop patch pod ` + pod + ` -p '{"metadata": {"finalizers": ["example.com/wait"]}}'
+		kubectl delete namespace shop --wait=false`)
+	o.await(`test "$(kubectl -n shop get pods -o name)" = pod/` + pod)
+	out = o.run(undo)
+	o.t.Log(out)
+	require.Contains(o.t, out, "so that Kubernetes starts new pods")
+	o.run(`kubectl -n shop patch pod ` + pod + ` --type merge -p '{"metadata": {"finalizers": null}}'`)
+	o.awaitShop()
+
+	// A finalizer keeps the namespace terminating after most objects are gone.
 	o.run(`kubectl -n shop patch configmap settings -p '{"metadata": {"finalizers": ["example.com/wait"]}}'
 		kubectl delete namespace shop --wait=false
 		kubectl -n shop wait --for delete deployment/web --timeout 2m`)
@@ -58,12 +69,14 @@ func (o *operator) undo() {
 		get /registry/pods/shop/ --prefix --keys-only; test $(grep -c web value) = 2`)
 
 	require.Equal(o.t, before, o.run(objects), "Kubernetes must not continue the canceled deletion")
-	o.run("kubectl -n shop delete deployment web") // the later steps need the CPU time
+	o.run("kubectl -n shop delete deployments,daemonsets,jobs --all") // the later steps need the CPU time
 }
 
-// awaitShop waits until the Deployment's pods run.
+// awaitShop waits until the pods of the Deployment, the DaemonSet and the Job run. A failure lists
+// the namespace's objects.
 func (o *operator) awaitShop() {
-	o.await(`test "$(kubectl -n shop get pods -o jsonpath='{..deletionTimestamp}{.items[*].status.phase}')" = "Running Running"`)
+	o.await(`phases=$(kubectl -n shop get pods -o jsonpath='{..deletionTimestamp}{.items[*].status.phase}')
+		test "$phases" = "Running Running Running Running" || { kubectl -n shop get all; false; }`)
 }
 
 // background starts a server, whose commands must end with exec, and returns a function that kills
