@@ -29,8 +29,9 @@ type comparison struct {
 	changed func(*Difference)
 	// anyKey is set once the comparison has seen any of the selected keys.
 	anyKey bool
-	// refusal describes the namespace that was last checked for stalled objects.
-	refusal refusal
+	// reversed is set if the comparison repeats that of the undo that Request.Reverses describes.
+	reversed bool
+	stalls   stalls
 }
 
 // differences iterates over the keys that the undo affects, in key order.
@@ -93,6 +94,9 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 	if differs {
 		d.then, d.now = objectOf(then), objectOf(now)
 		d.cancels = d.terminating(c.req.Namespace)
+		if err := c.checkStalled(ctx, d); err != nil {
+			return nil, err
+		}
 		if c.changed != nil {
 			c.changed(d)
 		}
@@ -128,7 +132,7 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 // restoredByUndo reports whether the undo that Request.Reverses describes covered a key, and
 // whether the key has the state that this undo restored.
 func (c *comparison) restoredByUndo(ctx context.Context, found row) (bool, error) {
-	earlier := &comparison{store: c.store, req: c.req, leases: c.leases}
+	earlier := &comparison{store: c.store, req: c.req, leases: c.leases, reversed: true}
 	earlier.req.To, earlier.req.Until, earlier.req.Reverses = c.req.Reverses, c.req.To, 0
 	d, err := earlier.judge(ctx, row{found.key, []*mvccpb.KeyValue{found.values[2], found.values[0]}})
 	c.leases = earlier.leases
@@ -183,16 +187,12 @@ func (c *comparison) markExisting(o *object) {
 }
 
 // inScope reports whether the undo covers a key that has changed since the revision to restore. It
-// also sets d.stalled, d.Lease and, if the key must be skipped, d.Left.
+// also sets d.Lease and, if the key must be skipped, d.Left.
 func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
-	if c.req.Namespace != "" && !d.object().in(c.req.Namespace) {
+	switch {
+	case c.req.DeletedOnly && c.req.Reverses == 0 && d.Now != nil && !d.cancels && !d.stalled:
 		return false, nil
-	}
-	var err error
-	if d.stalled, err = c.stalled(ctx, d); err != nil {
-		return false, err
-	}
-	if c.req.DeletedOnly && c.req.Reverses == 0 && d.Now != nil && !d.cancels && !d.stalled {
+	case c.req.Namespace != "" && !d.object().in(c.req.Namespace):
 		return false, nil
 	}
 	if c.req.WrittenByUndo {
@@ -219,7 +219,7 @@ func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 			d.Lease = 0
 		}
 	}
-	if d.Now != nil && string(d.Then.Value) == string(d.Now.Value) && (ended || d.Lease == d.Now.Lease) {
+	if d.Now != nil && !d.stalled && string(d.Then.Value) == string(d.Now.Value) && (ended || d.Lease == d.Now.Lease) {
 		// The key already has the value to restore, so leave it unchanged. This also applies if the
 		// key's old lease has expired: the key then keeps its current lease.
 		return false, nil

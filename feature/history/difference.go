@@ -27,8 +27,8 @@ type Difference struct {
 	step bool
 	// cancels is set if the write cancels the deletion of a Kubernetes object.
 	cancels bool
-	// stalled is set for a Kubernetes object whose controller may have stopped creating pods.
-	stalled bool
+	// stalled and stuck are set by comparison.checkStalled.
+	stalled, stuck bool
 }
 
 // Reasons for skipping a key. They are printed after "1 key, " or "2 keys, ".

@@ -37,7 +37,7 @@
 //
 // Kubernetes marks an object for deletion before it deletes the key. Such an object counts as
 // deleted, and [FindDeletion] finds the write that marked it. An object whose pods a terminating
-// namespace has refused counts as deleted too (stalled.go).
+// namespace has rejected is deleted and written again (stalled.go).
 //
 // # Undo into etcd
 //

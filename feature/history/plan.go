@@ -188,7 +188,7 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 	for _, c := range p.Directories {
 		sum(p.Total, c)
 	}
-	p.Warnings, p.Terminating = s.warnings(), s.notes[warnCanceled].GetKeys()
+	p.Warnings, p.Terminating = s.warnings(), s.notes[warnCanceled].GetKeys()+s.notes[warnStalled].GetKeys()
 	p.Left = s.notesOf(leftSince, leftLeased, leftReleased, leftLease, leftManagedPod, leftEphemeral, leftUnknown)
 	return p
 }

@@ -10,73 +10,110 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// A terminating namespace refuses new pods. Kubernetes' controllers do not retry after that error:
-// they keep waiting for the refused pods, even once the namespace is active again. They only start
-// afresh if their object is deleted and created again. Such an object is called stalled.
+// A terminating namespace rejects new pods. Some of Kubernetes' controllers do not retry after that
+// error, even once the namespace is active again. Their object is then "stalled". Deleting and
+// recreating it resets the controller, but also makes Kubernetes delete all that the object owns.
 
 // noticeTime is how long an undo gives Kubernetes to notice a write that the next one depends on.
 const noticeTime = time.Second
 
-// canStall reports whether the object's controller gives up on pods that a namespace has refused.
+// canStall reports whether the object's controller gives up on pods that a namespace has rejected.
 func (o *object) canStall() bool {
-	return o != nil && slices.Contains([]string{"apps/ReplicaSet", "apps/DaemonSet", "batch/Job", "/ReplicationController"}, o.group+"/"+o.kind)
+	kinds := []string{"apps/ReplicaSet", "apps/DaemonSet", "batch/Job", "/ReplicationController"}
+	return o != nil && !o.encrypted && !o.deleting && slices.Contains(kinds, o.group+"/"+o.kind)
 }
 
-// refusal describes a namespace that may have refused pods since Request.To.
-type refusal struct {
-	namespaceKey string
-	// until is the revision up to which the namespace was terminating, or 0 if it never was.
-	until int64
-	// running holds the UIDs of the objects that own a pod that is not being deleted.
-	running map[string]bool
+// stalls caches what is read to find stalled objects.
+type stalls struct {
+	// terminated maps a namespace's key to the result of lastTerminating.
+	terminated map[string]int64
+	// pods and others hold the UIDs of the owners of pods and of other objects at Request.Until.
+	// For an encrypted pod or claim, whose owner is unknown, they hold its namespace.
+	pods, others map[string]bool
 }
 
-// stalled reports whether a changed object existed while its namespace was terminating, and has no
-// pods left. Replacing it therefore stops no pod.
-func (c *comparison) stalled(ctx context.Context, d *Difference) (bool, error) {
-	if c.req.Past != nil || !d.then.canStall() || d.now == nil || d.now.encrypted {
-		return false, nil
+// checkStalled sets d.stalled for an object without pods that existed while its namespace was
+// terminating. It sets d.stuck instead if recreating the object would delete its dependents.
+func (c *comparison) checkStalled(ctx context.Context, d *Difference) (err error) {
+	reversal := c.req.Reverses != 0 || c.req.WrittenByUndo || c.reversed
+	deletes := d.then == nil && !c.req.DeletedOnly
+	if reversal || deletes || !d.now.canStall() || c.req.Namespace != "" && !d.now.in(c.req.Namespace) {
+		return nil
 	}
 	registry, _ := cutRegistry(string(d.Key))
-	if key := registry + "namespaces/" + d.now.namespace; key != c.refusal.namespaceKey {
-		c.refusal = refusal{namespaceKey: key, running: map[string]bool{}}
-		if err := c.readRefusal(ctx, registry+"pods/"+d.now.namespace+"/"); err != nil {
-			return false, err
+	span := keyspace.UserSpan(c.req.Range())
+	if !span.ContainsSpan(keyspace.UserSpan([]byte(registry), []byte(clientv3.GetPrefixRangeEnd(registry)))) {
+		return nil // the caller may not be allowed to read the other objects
+	}
+	s, o, key := &c.stalls, d.now, registry+"namespaces/"+d.now.namespace
+	if s.terminated == nil {
+		s.terminated = map[string]int64{}
+	}
+	if _, known := s.terminated[key]; !known {
+		if s.terminated[key], err = c.lastTerminating(ctx, key); err != nil {
+			return err
 		}
 	}
-	return d.Now.CreateRevision <= c.refusal.until && !c.refusal.running[d.now.uid], nil
+	if d.Now.CreateRevision > s.terminated[key] {
+		return nil
+	}
+	if s.pods == nil {
+		err = c.readOwners(ctx)
+	}
+	if !s.pods[o.uid] && !s.pods[o.namespace] {
+		d.stuck = s.others[o.uid] || s.others[o.namespace]
+		d.stalled = !d.stuck
+	}
+	if d.stalled && c.req.DeletedOnly {
+		d.Then, d.then = d.Now, d.now // such an undo reverts no change
+	}
+	return err
 }
 
-// readRefusal fills in c.refusal. It reads nothing outside the selected keys.
-func (c *comparison) readRefusal(ctx context.Context, pods string) error {
-	key, podsEnd := []byte(c.refusal.namespaceKey), []byte(clientv3.GetPrefixRangeEnd(pods))
-	if span := keyspace.UserSpan(c.req.Range()); !span.Contains(keyspace.User(key)) || !span.Contains(keyspace.User(podsEnd)) {
-		return nil
-	}
-	for found, err := range merged(c.store.Read(ctx, key, nil, c.req.To), c.store.Read(ctx, key, nil, c.req.Until)) {
-		if err != nil {
-			return err
-		}
-		then, now := found.values[0], found.values[1]
-		namespace := Difference{Then: then, Now: now, then: objectOf(then), now: objectOf(now)}
-		switch {
-		case sameContent(then, now) && then.ModRevision != now.ModRevision: // an undo has restored it
-			c.refusal.until = now.ModRevision
-		case !sameContent(then, now) && namespace.terminating(c.req.Namespace):
-			c.refusal.until = c.req.Until
-		}
-	}
-	if c.refusal.until == 0 {
-		return nil
-	}
-	for kv, err := range c.store.Read(ctx, []byte(pods), podsEnd, c.req.Until) {
-		if err != nil {
-			return err
-		}
-		if pod := objectOf(kv); pod != nil && !pod.deleting {
-			for _, owner := range pod.owners {
-				c.refusal.running[owner] = true
+// lastTerminating returns the last revision since Request.To at which a namespace was terminating,
+// or 0. It looks only at the newest versions, because each may have to be read from a backup.
+func (c *comparison) lastTerminating(ctx context.Context, key string) (int64, error) {
+	revision := c.req.Until
+	for range maxTries {
+		written := int64(0)
+		for kv, err := range c.store.Read(ctx, []byte(key), []byte(key+"\x00"), revision) {
+			if err != nil {
+				return 0, err
 			}
+			if o := objectOf(kv); o != nil && o.deleting {
+				return revision, nil
+			}
+			written = kv.ModRevision
+		}
+		if written <= c.req.To || c.req.Past != nil {
+			break
+		}
+		revision = written - 1
+	}
+	return 0, nil
+}
+
+// readOwners fills in stalls.pods and stalls.others.
+func (c *comparison) readOwners(ctx context.Context) error {
+	c.stalls.pods, c.stalls.others = map[string]bool{}, map[string]bool{}
+	key, end := c.req.Range()
+	for kv, err := range c.store.Read(ctx, key, end, c.req.Until) {
+		if err != nil {
+			return err
+		}
+		o := objectOf(kv)
+		if o == nil || o.kind == "ControllerRevision" || o.is(kindPod) && o.deleting {
+			continue // Kubernetes replaces these
+		}
+		owners, set := o.owners, c.stalls.others
+		if o.is(kindPod) {
+			set = c.stalls.pods
+		}
+		if o.encrypted && (o.is(kindPod) || o.is(kindClaim)) {
+			owners = []string{o.namespace}
+		}
+		for _, owner := range owners {
+			set[owner] = true
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,10 +46,14 @@ func loseTwoPods(m *undotest.Store, workloads map[string]string) {
 	}
 }
 
-func TestUndoRecreatesObjectsWhosePodsWereRefused(t *testing.T) {
+func TestUndoRecreatesObjectsWhosePodsWereRejected(t *testing.T) {
 	for name, after := range map[string]func(*undotest.Store){
 		"terminating":                 func(*undotest.Store) {},
 		"canceled by an earlier undo": func(m *undotest.Store) { m.Put(shopKey, shopNamespace(), 0) },
+		"canceled and edited": func(m *undotest.Store) {
+			m.Put(shopKey, shopNamespace(), 0)
+			m.Put(shopKey, shopNamespace()+statusUpdate, 0)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -64,7 +69,7 @@ func TestUndoRecreatesObjectsWhosePodsWereRefused(t *testing.T) {
 				require.Contains(t, warningTexts(plan), warnStalled)
 				now := m.States[m.Newest()]
 				for _, key := range []string{setKey, jobKey} {
-					require.Equal(t, workloads[key], string(now[key].Value))
+					require.Equal(t, workloads[key]+statusUpdate, string(now[key].Value), "no change is reverted")
 					require.Greater(t, now[key].CreateRevision, max(until, now[shopKey].ModRevision), key)
 				}
 				require.Equal(t, m.States[until][daemonKey], now[daemonKey], "deleting an object would stop its running pod")
@@ -81,6 +86,7 @@ func TestUndoRecreatesObjectsWhosePodsWereRefused(t *testing.T) {
 func TestUndoRecreatesNoObjectOutsideACanceledDeletion(t *testing.T) {
 	for name, test := range map[string]struct{ namespace, prefix string }{
 		"unchanged namespace":    {"", "/registry/"},
+		"rewritten namespace":    {shopNamespace(), "/registry/"},
 		"edited namespace":       {shopNamespace() + statusUpdate, "/registry/"},
 		"namespace not selected": {shopNamespace("deleting"), "/registry/replicasets/"},
 	} {
@@ -98,21 +104,50 @@ func TestUndoRecreatesNoObjectOutsideACanceledDeletion(t *testing.T) {
 	}
 }
 
+func TestUndoRecreatesNoObjectThatMayHaveDependents(t *testing.T) {
+	const claim = "/registry/persistentvolumeclaims/shop/data"
+	for name, test := range map[string]struct {
+		key, value string
+		recreated  int64
+		warnings   []string
+	}{
+		"claim":           {claim, stored("v1", kindClaim, "shop", "data", "c", "import"), 1, []string{warnStalled, warnStuck}},
+		"encrypted claim": {claim, encrypted(1), 0, []string{warnStuck}},
+		"encrypted pod":   {"/registry/pods/shop/any", encrypted(1), 0, nil},
+		"revision":        {"/registry/controllerrevisions/shop/a", stored("apps/v1", "ControllerRevision", "shop", "a", "r", "web"), 2, []string{warnStalled}},
+	} {
+		m := undotest.New()
+		workloads := shopWorkloads(m)
+		to := m.Put(test.key, test.value, 0)
+		m.Put(shopKey, shopNamespace("deleting"), 0)
+		loseTwoPods(m, workloads)
+		plan, err := Look(t.Context(), m, shopRequest(to))
+		require.NoError(t, err)
+		require.Equal(t, append([]string{warnCanceled}, test.warnings...), warningTexts(plan), name)
+		require.Equal(t, 1+test.recreated, keysOf(plan.Total), name)
+	}
+}
+
 func TestUndoLetsKubernetesNoticeTheNamespaceAndAMissingJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := undotest.New()
 		workloads := shopWorkloads(m)
-		to := m.Newest()
+		// Kubernetes creates a default service account as soon as the namespace is active.
+		const account = "/registry/serviceaccounts/shop/default"
+		to := m.Put(account, stored("v1", "ServiceAccount", "shop", "default", "a"), 0)
 		m.Put(shopKey, shopNamespace("deleting"), 0)
-		m.Delete("/registry/pods/shop/import")
+		m.Delete("/registry/pods/shop/import", account)
 		m.Put(jobKey, workloads[jobKey]+statusUpdate, 0)
 
 		start, writes := time.Now(), []time.Duration{}
+		var mu sync.Mutex
 		m.Before = func() error {
+			mu.Lock()
+			defer mu.Unlock()
 			writes = append(writes, time.Since(start))
 			return nil
 		}
 		planAndWrite(t, m, shopRequest(to))
-		require.Equal(t, []time.Duration{0, noticeTime, 2 * noticeTime}, writes)
+		require.Equal(t, []time.Duration{0, 0, noticeTime, 2 * noticeTime}, writes)
 	})
 }

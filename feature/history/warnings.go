@@ -16,7 +16,8 @@ const (
 		"but Kubernetes may delete more objects for a few seconds, so check the result"
 	warnEncrypted = "encrypted and changed, so Kubernetes may be deleting them: " +
 		"to cancel that, revert them with an undo that is not limited to deleted keys"
-	warnStalled  = "without pods since the deletion: the undo deletes and recreates these objects, so that Kubernetes starts new pods"
+	warnStalled  = "without Pods since the namespace's deletion began: the undo recreates these objects, so that Kubernetes starts new Pods"
+	warnStuck    = "without Pods since the namespace's deletion began: if Kubernetes starts no new Pods, restart kube-controller-manager"
 	warnDeleting = "already being deleted at that time: Kubernetes will finish the deletion, so choose an earlier time"
 	warnOrphan   = "owned by an object that is not among these keys: unless the owner exists elsewhere, Kubernetes deletes its dependents"
 
@@ -70,6 +71,8 @@ func (s *survey) noteChanged(d *Difference) {
 	case d.then.is(kindVolume):
 		s.outlook.hasVolumes = true
 		s.noteVolume(d)
+	case d.stuck:
+		s.note(warnStuck, string(d.Key))
 	case s.req.DeletedOnly && d.then != nil && d.now != nil && d.now.encrypted && d.now.namespace == s.req.Namespace && d.now.managed() == "":
 		s.note(warnEncrypted, string(d.Key))
 	}
@@ -114,6 +117,6 @@ func (s *survey) warnings() (all []*kvdpb.UndoNote) {
 	if s.outlook.hasVolumes {
 		delete(s.notes, warnClaims)
 	}
-	all = append(all, s.notesOf(warnCanceled, warnStalled, warnEncrypted, warnDeleting, warnOrphan)...)
+	all = append(all, s.notesOf(warnCanceled, warnStalled, warnStuck, warnEncrypted, warnDeleting, warnOrphan)...)
 	return append(all, s.notesOf(append(s.outlook.lostVolumes, warnMoreVolumes, warnEncryptedVolume, warnClaims)...)...)
 }

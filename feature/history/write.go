@@ -49,8 +49,7 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 			return err
 		}
 		if level < 0 {
-			// Controllers would stall if an API server still saw the namespace as terminating.
-			timeutil.Sleep(ctx, noticeTime)
+			w.noticed = time.Now().Add(noticeTime)
 		}
 	}
 	return w.report(true)
@@ -62,6 +61,8 @@ type writer struct {
 	tell func(*kvdpb.UndoProgress) error
 	// begun is the cluster's revision before the undo's first write.
 	begun int64
+	// noticed is when API servers should know that the restored namespaces are active again.
+	noticed time.Time
 
 	mu struct {
 		sync.Mutex
@@ -116,6 +117,9 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 // object writes one Kubernetes object. It deletes the current object first if that is necessary
 // (see Difference.replaced).
 func (w *writer) object(ctx context.Context, d *Difference) error {
+	if o := d.object(); o.canStall() || o.kind == "Deployment" {
+		timeutil.Sleep(ctx, time.Until(w.noticed)) // if ctx ends, the write fails
+	}
 	if !d.replaced() {
 		return w.part(ctx, []*Difference{d})
 	}
@@ -199,7 +203,8 @@ const (
 )
 
 // unchanged rereads a batch of keys after the transaction that writes them has failed a compare. It
-// returns the keys that have not changed since Request.Until, the last revision to undo.
+// returns the keys that have not changed since Request.Until, the last revision to undo, and the
+// namespaces that are still terminating.
 //
 // A changed key counts as restored if it already has the desired value. Otherwise it counts as
 // skipped. The parameter "lost" is true if an earlier attempt got no response, so that the undo

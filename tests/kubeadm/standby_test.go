@@ -39,14 +39,14 @@ func (o *operator) undo() {
 	o.awaitShop()
 	require.Equal(o.t, before, o.run(objects))
 
-	// Kubernetes deletes all pods first. Meanwhile, the namespace refuses their replacements.
+	// Kubernetes deletes all pods first. Meanwhile, the namespace rejects their replacements.
 	pod := strings.TrimSpace(o.run("kubectl -n shop get pods -l app=web -o jsonpath='{.items[0].metadata.name}'"))
 	o.run(`kubectl -n shop patch pod ` + pod + ` -p '{"metadata": {"finalizers": ["example.com/wait"]}}'
 		kubectl delete namespace shop --wait=false`)
 	o.await(`test "$(kubectl -n shop get pods -o name)" = pod/` + pod)
 	out = o.run(undo)
 	o.t.Log(out)
-	require.Contains(o.t, out, "so that Kubernetes starts new pods")
+	require.Contains(o.t, out, "so that Kubernetes starts new Pods")
 	o.run(`kubectl -n shop patch pod ` + pod + ` --type merge -p '{"metadata": {"finalizers": null}}'`)
 	o.awaitShop()
 

@@ -110,7 +110,7 @@ func (w *undoWriter) outlastDeletion(ctx context.Context) error {
 		}
 		switch keys := undoKeys(plan.Total); {
 		case keys > 0:
-			fmt.Fprintf(w.messages, "Restoring %s that Kubernetes has deleted in the meantime.\n", output.FormatCount(keys, "key"))
+			fmt.Fprintf(w.messages, "Restoring %s that the deletion has affected in the meantime.\n", output.FormatCount(keys, "key"))
 			w.req.Until, settled = plan.Until, false
 			err = w.round(ctx)
 		case !settled:
