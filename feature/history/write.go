@@ -39,7 +39,7 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	if err := s.run(ctx); err != nil {
 		return err
 	}
-	w := &writer{survey: s, tell: tell, begun: begun}
+	w := &writer{survey: s, tell: tell, begun: begun, noticed: time.Now().Add(noticeTime)}
 	w.mu.progress.Total = s.keys + s.objects
 	s.ownerGraph.arrange()
 	s.existing, s.changed = nil, nil
@@ -61,7 +61,8 @@ type writer struct {
 	tell func(*kvdpb.UndoProgress) error
 	// begun is the cluster's revision before the undo's first write.
 	begun int64
-	// noticed is when API servers should know that the restored namespaces are active again.
+	// noticed is when Kubernetes should have noticed the deletions to undo, and that the restored
+	// namespaces are active again.
 	noticed time.Time
 
 	mu struct {
