@@ -93,7 +93,8 @@ CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURD
 
 # Packages whose tests need no cluster of processes. Those below tests/ are test tools and models, and run only with RACE=1, as in CI.
 CLUSTER_SUITES := chaos|clients|console|damage|e2e|migrate|firstday|powerloss|promised|upgrade
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/$(if $(RACE),($(CLUSTER_SUITES)))|internal/lint|packaging)')
+# The tests of ./server take the longest and mostly wait, so they start first.
+UNITS ?= $(if $(RACE),,./server) $$(go list ./... | grep -vE '^$(MODULE)/(tests/$(if $(RACE),($(CLUSTER_SUITES)))|internal/lint|packaging)')
 # The tests of tests/e2e that make test RACE=1 runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
