@@ -90,7 +90,7 @@ func (d *Difference) terminating(namespace string) bool {
 // overwrites these updates, because it must not restore objects in a terminating namespace.
 func (d *Difference) stillTerminating(present *mvccpb.KeyValue) bool {
 	latest := Difference{Then: d.Then, Now: present, then: d.then, now: objectOf(present)}
-	return d.cancels && d.then.is(kindNamespace) && !d.isRestored(present) && latest.terminating(d.then.name)
+	return d.cancels && d.then.is(kindNamespace) && !d.now.encrypted && latest.terminating(d.then.name)
 }
 
 // unchangedSinceUntil reports whether the key's current version, present, is still the version that

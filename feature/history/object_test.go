@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -76,8 +77,11 @@ func TestParseKubernetesObjects(t *testing.T) {
 
 // TestUndoRestoresOnlyRequestedNamespace deletes two namespaces and restores only one of them.
 func TestUndoRestoresOnlyRequestedNamespace(t *testing.T) {
-	t.Run("deleted", func(t *testing.T) { testNamespace(t, false) })
-	t.Run("made anew", func(t *testing.T) { testNamespace(t, true) })
+	for name, anew := range map[string]bool{"deleted": false, "made anew": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testNamespace(t, anew) })
+		})
+	}
 }
 
 func testNamespace(t *testing.T, anew bool) {

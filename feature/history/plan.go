@@ -189,6 +189,9 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 		sum(p.Total, c)
 	}
 	p.Warnings, p.Terminating = s.warnings(), s.notes[warnCanceled].GetKeys()+s.notes[warnStalled].GetKeys()
+	if namespace := s.outlook.namespace; namespace != nil && namespace.deleting {
+		p.Terminating = 0 // the deletion continues, so another undo would not help
+	}
 	p.Left = s.notesOf(leftSince, leftLeased, leftReleased, leftLease, leftManagedPod, leftEphemeral, leftUnknown)
 	return p
 }

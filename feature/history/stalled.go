@@ -15,7 +15,7 @@ import (
 // recreating it resets the controller, but also makes Kubernetes delete all that the object owns.
 
 // noticeTime is how long an undo gives Kubernetes to notice a write that the next one depends on.
-const noticeTime = time.Second
+const noticeTime = 2 * time.Second
 
 // canStall reports whether the object's controller gives up on pods that a namespace has rejected.
 func (o *object) canStall() bool {
@@ -77,15 +77,15 @@ func (c *comparison) lastTerminating(ctx context.Context, key string) (int64, er
 	for range maxTries {
 		written := int64(0)
 		for kv, err := range c.store.Read(ctx, []byte(key), []byte(key+"\x00"), revision) {
-			if err != nil {
+			if err != nil && revision == c.req.Until { // earlier revisions may be unavailable
 				return 0, err
 			}
 			if o := objectOf(kv); o != nil && o.deleting {
 				return revision, nil
 			}
-			written = kv.ModRevision
+			written = kv.GetModRevision()
 		}
-		if written <= c.req.To || c.req.Past != nil {
+		if written <= c.req.To {
 			break
 		}
 		revision = written - 1
@@ -103,7 +103,7 @@ func (c *comparison) readOwners(ctx context.Context) error {
 		}
 		o := objectOf(kv)
 		if o == nil || o.kind == "ControllerRevision" || o.is(kindPod) && o.deleting {
-			continue // Kubernetes replaces these
+			continue // these hold no data, or are restored by the next undo
 		}
 		owners, set := o.owners, c.stalls.others
 		if o.is(kindPod) {

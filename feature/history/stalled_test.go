@@ -128,6 +128,33 @@ func TestUndoRecreatesNoObjectThatMayHaveDependents(t *testing.T) {
 	}
 }
 
+func TestUndoKeepsAStalledObjectDeletedIfAClientDeletesItAfterThePlan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := undotest.New()
+		workloads := shopWorkloads(m)
+		req := shopRequest(m.Newest())
+		m.Put(shopKey, shopNamespace("deleting"), 0)
+		loseTwoPods(m, workloads)
+		req.Until = m.Newest()
+		m.Delete(jobKey)
+
+		plan, done := planAndWrite(t, m, req)
+		require.NotContains(t, m.States[m.Newest()], jobKey)
+		require.Equal(t, keysOf(plan.Total), done.Written)
+	})
+}
+
+func TestUndoThatDoesNotCancelTheDeletionNeedsNoRepetition(t *testing.T) {
+	m := undotest.New()
+	workloads := shopWorkloads(m)
+	to := m.Put(shopKey, shopNamespace("deleting"), 0)
+	loseTwoPods(m, workloads)
+	plan, err := Look(t.Context(), m, shopRequest(to))
+	require.NoError(t, err)
+	require.Contains(t, warningTexts(plan), warnTerminating)
+	require.Zero(t, plan.Terminating)
+}
+
 func TestUndoLetsKubernetesNoticeTheNamespaceAndAMissingJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := undotest.New()

@@ -130,7 +130,7 @@ func (w *writer) object(ctx context.Context, d *Difference) error {
 	// An interruption between the two writes would leave neither object.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replaceTimeout)
 	defer cancel()
-	remove := &Difference{Key: d.Key, Now: d.Now, now: d.now, step: true}
+	remove := &Difference{Key: d.Key, Now: d.Now, now: d.now, step: true, stalled: d.stalled}
 	if err := w.part(ctx, []*Difference{remove}); err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	written := int64(0)
 	for i, d := range others {
 		switch {
-		case d.isRestored(values[i]):
+		case d.isRestored(values[i]) && (lost || !d.stalled): // a client may have deleted it on purpose
 			done = append(done, d)
 			written = max(written, values[i].GetModRevision())
 		case d.stillTerminating(values[i]):

@@ -36,7 +36,7 @@ apiVersion: batch/v1
 kind: Job
 metadata: {name: import, namespace: shop}
 spec:
-  completions: 100 # a stopped pod counts as completed
+  completions: 100 # a stopped pod may count as completed
   template:
     spec:
       restartPolicy: Never
