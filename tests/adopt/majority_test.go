@@ -86,7 +86,8 @@ func TestIntactMembersAgreeWhereverTheyStop(t *testing.T) {
 	eachRelease(t, func(t *testing.T, release string) {
 		c := startEtcd(t, release, layout{members: 2, flags: []string{"--backend-batch-interval=10ms", "--election-timeout=3000"}})
 		c.startWorkload()
-		root := c.client("root")
+		// etcd 3.4 fails a write through a member that has not applied the latest role yet.
+		root := c.client("root", c.members[0])
 		var states [2][]*etcddir.Info
 		for i := range 16 {
 			ctx := testcluster.Context(t)
