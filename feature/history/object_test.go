@@ -77,14 +77,14 @@ func TestParseKubernetesObjects(t *testing.T) {
 
 // TestUndoRestoresOnlyRequestedNamespace deletes two namespaces and restores only one of them.
 func TestUndoRestoresOnlyRequestedNamespace(t *testing.T) {
-	for name, anew := range map[string]bool{"deleted": false, "made anew": true} {
+	for name, recreated := range map[string]bool{"deleted": false, "recreated": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testNamespace(t, anew) })
+			synctest.Test(t, func(t *testing.T) { testNamespace(t, recreated) })
 		})
 	}
 }
 
-func testNamespace(t *testing.T, anew bool) {
+func testNamespace(t *testing.T, recreated bool) {
 	m := undotest.New()
 	var keys []string
 	add := func(key, value string) { keys = append(keys, key); m.Put(key, value, 0) }
@@ -102,7 +102,7 @@ func testNamespace(t *testing.T, anew bool) {
 	}
 	to := m.Newest()
 	m.Delete(keys...)
-	if anew {
+	if recreated {
 		m.Put("/registry/namespaces/shop", stored("v1", "Namespace", "", "shop", "another"), 0)
 	}
 
@@ -131,7 +131,7 @@ func testNamespace(t *testing.T, anew bool) {
 			}
 		}
 	}
-	if !anew {
+	if !recreated {
 		require.Equal(t, done.Last, turn["/registry/namespaces/shop"], "a namespace comes last")
 	}
 	for i := range 3 {
