@@ -35,7 +35,7 @@ func TestAuthBootstrapEnablesAuthBeforeServingClients(t *testing.T) {
 	file := filepath.Join(c.dir, "password")
 	start := func(password string, which ...int) {
 		require.NoError(t, os.WriteFile(file, []byte(password+"\n"), 0o600))
-		c.launch(t, []string{"--auth-bootstrap", "--auth-bootstrap-password-file=" + file, "--bcrypt-cost=4"}, func(*config.Config) {}, which...)
+		c.launch(t, []string{"--auth-bootstrap", "--auth-bootstrap-password-file=" + file}, func(*config.Config) {}, which...)
 		for _, i := range which {
 			_, err := c.client(t, i).Put(t.Context(), "k", "v")
 			require.ErrorIs(t, err, rpctypes.ErrUserEmpty)

@@ -29,7 +29,7 @@ import (
 func FuzzRequests(f *testing.F) {
 	methods := fuzzMethods(f)
 	c := newCluster(f, 1)
-	cfg := c.config(f, 0, "--bcrypt-cost=4", "--max-request-bytes=65536")
+	cfg := c.config(f, 0, "--max-request-bytes=65536")
 	cfg.Logger = zap.NewNop()
 	m, err := Start(f.Context(), cfg)
 	if err != nil {

@@ -58,6 +58,7 @@ func (c *testCluster) config(t testing.TB, i int, more ...string) *config.Config
 		"--listen-peer-urls", c.peers[i], "--initial-advertise-peer-urls", c.peers[i],
 		"--listen-client-urls", c.clients[i], "--advertise-client-urls", c.clients[i],
 		"--unsafe-no-fsync", "--block-cache-bytes=16777216",
+		"--bcrypt-cost=4", // with the race detector, the default cost takes seconds per login
 		// A long timeout avoids failovers on a busy machine. They would skip revisions, which these
 		// tests do not expect.
 		"--election-timeout=5000",

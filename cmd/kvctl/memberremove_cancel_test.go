@@ -57,6 +57,7 @@ func (c *restartableCluster) start(i int) error {
 		"--listen-peer-urls", c.peers[i], "--initial-advertise-peer-urls", c.peers[i],
 		"--listen-client-urls", c.clients[i], "--advertise-client-urls", c.clients[i],
 		"--unsafe-no-fsync", "--block-cache-bytes=16777216",
+		"--bcrypt-cost=4", // with the race detector, the default cost takes seconds per login
 	}, nil)
 	if err != nil {
 		return err
