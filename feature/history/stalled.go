@@ -17,6 +17,9 @@ import (
 // noticeTime is how long an undo gives Kubernetes to notice a write that the next one depends on.
 const noticeTime = 2 * time.Second
 
+// namespaceVersions limits how many versions of a namespace are read, each perhaps from a backup.
+const namespaceVersions = 5
+
 // canStall reports whether the object's controller gives up on pods that a namespace has rejected.
 func (o *object) canStall() bool {
 	kinds := []string{"apps/ReplicaSet", "apps/DaemonSet", "batch/Job", "/ReplicationController"}
@@ -58,7 +61,9 @@ func (c *comparison) checkStalled(ctx context.Context, d *Difference) (err error
 		return nil
 	}
 	if s.pods == nil {
-		err = c.readOwners(ctx)
+		if err := c.readOwners(ctx); err != nil {
+			return err
+		}
 	}
 	if !s.pods[o.uid] && !s.pods[o.namespace] {
 		d.stuck = s.others[o.uid] || s.others[o.namespace]
@@ -67,14 +72,14 @@ func (c *comparison) checkStalled(ctx context.Context, d *Difference) (err error
 	if d.stalled && c.req.DeletedOnly {
 		d.Then, d.then = d.Now, d.now // such an undo reverts no change
 	}
-	return err
+	return nil
 }
 
 // lastTerminating returns the last revision since Request.To at which a namespace was terminating,
-// or 0. It looks only at the newest versions, because each may have to be read from a backup.
+// or 0. It looks only at the newest versions.
 func (c *comparison) lastTerminating(ctx context.Context, key string) (int64, error) {
 	revision := c.req.Until
-	for range maxTries {
+	for range namespaceVersions {
 		written := int64(0)
 		for kv, err := range c.store.Read(ctx, []byte(key), []byte(key+"\x00"), revision) {
 			if err != nil && revision == c.req.Until { // earlier revisions may be unavailable
