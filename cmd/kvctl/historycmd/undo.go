@@ -122,7 +122,7 @@ func undoCommand(global *command.GlobalFlags, connect func(*cobra.Command) (grpc
 	flags.StringVar(&u.from, "from", "", "the URL of a continuous backup, or the client URLs of a standby, to read the earlier state from")
 	u.standby.Add(cmd)
 	u.backup.Add(flags)
-	flags.BoolVar(&u.req.DeletedOnly, "deleted-only", false, "only restore deleted keys, and Kubernetes objects that are being deleted")
+	flags.BoolVar(&u.req.DeletedOnly, "deleted-only", false, "only restore deleted keys, and Kubernetes objects that are being deleted or lost their pods")
 	flags.BoolVar(&u.req.WithoutLease, "without-lease", false, "restore keys whose lease has expired, without a lease, instead of skipping them")
 	flags.BoolVar(&u.req.WithLeased, "with-leased", false, "also revert and delete keys that are attached to a live lease; this can free a held lock")
 	flags.StringVar(&u.req.Namespace, "namespace", "", "only restore this Kubernetes namespace and its objects")
