@@ -1,7 +1,6 @@
 package admincmd
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -37,15 +36,9 @@ authentication is enabled.`,
 	cmd.AddCommand(newLimitSetCommand(global, &limitFlags{}), newLimitListCommand(global), &cobra.Command{
 		Use: "remove <name>", Short: "Removes a rate limit", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.RemoveLimit(ctx, &kvdpb.LimitRemoveRequest{Name: args[0]})
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				fmt.Fprintf(cmd.OutOrStdout(), "Limit %s removed.\n", output.OneLine(args[0]))
+			req := &kvdpb.LimitRemoveRequest{Name: args[0]}
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.RemoveLimit, req, func(w io.Writer, _ *kvdpb.LimitRemoveResponse) error {
+				fmt.Fprintf(w, "Limit %s removed.\n", output.OneLine(args[0]))
 				return nil
 			})
 		},
@@ -79,15 +72,8 @@ A new limit requires --prefix or --for-user. With both, it applies to requests t
 				fmt.Fprintln(cmd.ErrOrStderr(),
 					"Note: --user is the user that you log in as; use --for-user to choose the user that the limit applies to")
 			}
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.SetLimit(ctx, req)
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				fmt.Fprintln(cmd.OutOrStdout(), limitWords(resp.Limit))
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.SetLimit, req, func(w io.Writer, resp *kvdpb.LimitSetResponse) error {
+				fmt.Fprintln(w, limitWords(resp.Limit))
 				return nil
 			})
 		},
@@ -144,16 +130,7 @@ or rejected since the members started. With -w json, the output is the LimitsRes
 kvd's API.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.Limits(ctx, &kvdpb.LimitsRequest{})
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				return showLimits(cmd.OutOrStdout(), resp)
-			})
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Limits, &kvdpb.LimitsRequest{}, showLimits)
 		},
 	}
 }

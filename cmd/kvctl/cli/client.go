@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"os/signal"
@@ -21,6 +22,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/cmd/kvctl/output"
 	"github.com/kvd-io/kvd/internal/netutil"
@@ -212,6 +214,23 @@ func SetDefaultTimeout(cmd *cobra.Command, global *command.GlobalFlags, timeout 
 func WithAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error) error {
 	return WithFormat(cmd, global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
 		return work(ctx, kvdpb.NewShardAdminClient(client.ActiveConnection()), asJSON)
+	})
+}
+
+// CallAdmin sends one ShardAdmin request, and prints the response as JSON or with show.
+func CallAdmin[Request any, Response proto.Message](cmd *cobra.Command, global *command.GlobalFlags,
+	method func(kvdpb.ShardAdminClient, context.Context, Request, ...grpc.CallOption) (Response, error),
+	req Request, show func(io.Writer, Response) error,
+) error {
+	return WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
+		resp, err := method(admin, ctx, req)
+		switch {
+		case err != nil:
+			return err
+		case asJSON:
+			return output.WriteJSON(cmd.OutOrStdout(), resp)
+		}
+		return show(cmd.OutOrStdout(), resp)
 	})
 }
 

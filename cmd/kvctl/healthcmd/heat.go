@@ -2,7 +2,6 @@ package healthcmd
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"math"
@@ -67,15 +66,8 @@ message of kvd's API.`,
 			}
 			req := &kvdpb.HeatRequest{Start: prefix, End: prefixEnd(prefix), Seconds: uint32(since / time.Second),
 				Rows: heatRows, Columns: heatColumns, Clients: heatClients, SecondsAgo: uint32(ago / time.Second)}
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.Heat(ctx, req)
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				return showHeat(cmd.OutOrStdout(), resp, since, ago, which)
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Heat, req, func(w io.Writer, resp *kvdpb.HeatResponse) error {
+				return showHeat(w, resp, since, ago, which)
 			})
 		},
 	}

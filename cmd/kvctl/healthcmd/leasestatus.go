@@ -1,7 +1,6 @@
 package healthcmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -42,16 +41,8 @@ message of kvd's API.`,
 			if err := cli.CheckLimit(limit); err != nil {
 				return err
 			}
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.Leases(ctx, &kvdpb.LeasesRequest{Limit: uint32(limit), Keys: true})
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				return showLeases(cmd.OutOrStdout(), resp)
-			})
+			req := &kvdpb.LeasesRequest{Limit: uint32(limit), Keys: true}
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Leases, req, showLeases)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of rows")

@@ -1,7 +1,6 @@
 package healthcmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -45,16 +44,8 @@ message of kvd's API.`,
 			if err != nil {
 				return err
 			}
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.Space(ctx, &kvdpb.SpaceRequest{Prefix: prefix, Limit: uint32(limit)})
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				return showSpace(cmd.OutOrStdout(), resp)
-			})
+			req := &kvdpb.SpaceRequest{Prefix: prefix, Limit: uint32(limit)}
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Space, req, showSpace)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of rows per table")

@@ -1,7 +1,6 @@
 package healthcmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -47,15 +46,8 @@ the TreeResponse message of kvd's API.`,
 			if req.From, err = cli.ParsePrefix([]string{from}); err != nil {
 				return err
 			}
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				resp, err := admin.Tree(ctx, req)
-				switch {
-				case err != nil:
-					return err
-				case asJSON:
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				return showTree(cmd.OutOrStdout(), req, resp)
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Tree, req, func(w io.Writer, resp *kvdpb.TreeResponse) error {
+				return showTree(w, req, resp)
 			})
 		},
 	}
