@@ -60,7 +60,7 @@ type side struct {
 func connect(name string, s Side) (*side, error) {
 	config := clientv3.Config{
 		Endpoints: s.Endpoints, TLS: s.TLS, Logger: zap.NewNop(),
-		DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 5 * time.Second, PermitWithoutStream: true,
+		DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 5 * time.Second,
 		// The destination may start long after the proxy, and its leases expire until the proxy
 		// reaches it. gRPC's default would wait up to two minutes to reconnect.
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
