@@ -61,11 +61,14 @@ func runProxy(t *testing.T, url string, args ...string) {
 		_ = process.Signal(os.Interrupt)
 		<-process.Exited()
 		require.NoError(t, process.Err())
+		_ = log.Close()
+		text := string(must(os.ReadFile(log.Name())))
+		if strings.Contains(text, "too_many_pings") {
+			t.Error("a cluster closed a connection of the proxy because of its pings")
+		}
 		if t.Failed() {
-			text, _ := os.ReadFile(log.Name())
 			t.Logf("log of the proxy at %s:\n%s", url, text)
 		}
-		_ = log.Close()
 	})
 }
 
@@ -81,8 +84,8 @@ func report(t *testing.T, url string) (r proxy.Report) {
 // traffic runs clients that read and write shared keys, and records their history.
 type traffic struct {
 	recorder *history.Recorder
-	// seed determines the clients' requests. pace is the delay between a client's requests; 0 means
-	// a few milliseconds.
+	// seed determines the clients' requests. pace is the least delay between a client's requests; 0
+	// means a few milliseconds.
 	seed      uint64
 	pace      time.Duration
 	responded atomic.Int64
@@ -135,8 +138,12 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 				}}
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+			began := time.Now()
 			_, err := tr.recorder.Do(ctx, kv, id, name, req)
 			cancel()
+			// A rollback has to replay writes faster than the clients make them. On a slow machine it
+			// slows down, so the clients must too.
+			pace.Reset(max(tr.pace, 5*time.Millisecond, min(3*time.Since(began), 500*time.Millisecond)))
 			tr.note(fmt.Sprintf("client %d, request %d", id, n), req, err)
 			tr.responded.Add(1)
 		}

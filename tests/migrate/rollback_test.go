@@ -9,14 +9,19 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/feature/migrate/replay"
 	"github.com/kvd-io/kvd/feature/migrate/source"
+	"github.com/kvd-io/kvd/internal/reqctx"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -134,6 +139,38 @@ func TestRollbackNeedsConfirmationAndFencesEtcdAfterStrayWrite(t *testing.T) {
 	require.Regexp(t, "rollback path .* is lost: the etcd has diverged", newMover(ctx, t, old, fresh).run("status"))
 	must(fresh.Kvctl(ctx, binaries.kvctl, "migrate", "back", "--abandon"))
 	require.False(t, hasProblem(ctx, kvd, kvdpb.Problem_ROLLBACK_LOST))
+}
+
+// An etcd behind a slow link keeps up with steady writes, but is never at kvd's newest revision.
+func TestRollbackCutsOverUnderSteadyWrites(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	_, old, config := rollbackPair(ctx, t)
+	kvd, etcd := config.From, config.To
+	slowly := func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		timeutil.Sleep(ctx, 200*time.Millisecond)
+		return invoke(ctx, method, req, resp, conn, opts...)
+	}
+	config.To = must(clientv3.New(clientv3.Config{
+		Endpoints: old.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(slowly)},
+	}))
+	defer config.To.Close()
+
+	acknowledged := make(chan int64, 1)
+	go func() {
+		var revision int64
+		for range timeutil.Every(ctx, 40*time.Millisecond) {
+			resp, err := kvd.Put(ctx, "k", "v")
+			if err != nil {
+				break // kvd is fenced
+			}
+			revision = resp.Header.Revision
+		}
+		acknowledged <- revision
+	}()
+	final := must(replay.Turn(ctx, config))
+	require.Equal(t, final, <-acknowledged)
+	requireSameHistory(reqctx.AcceptStale(ctx), t, kvd, etcd, 2, final)
 }
 
 func TestRollbackReplaysLargeRevisions(t *testing.T) {

@@ -38,7 +38,7 @@ func migrateBackSwitch(ctx context.Context, c *migrateCommand) error {
 	})
 	config := c.backConfig()
 	config.OnProgress = func(p replay.RollbackProgress) {
-		if p.Reached >= p.Current {
+		if p.CaughtUp {
 			caughtUp()
 		}
 	}

@@ -126,7 +126,7 @@ type backReporter struct {
 
 func (t *backReporter) tell(p replay.RollbackProgress) {
 	t.tracker.Phase(fmt.Sprintf("Revision %d of %d", p.Reached, p.Current))
-	if !t.caught && p.Reached >= p.Current {
+	if !t.caught && p.CaughtUp {
 		t.caught = true
 		t.say("The etcd has caught up to revision %d.", p.Reached)
 	}

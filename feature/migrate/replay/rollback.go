@@ -104,6 +104,9 @@ type RollbackProgress struct {
 	// Skipped counts the revision numbers that kvd skipped, and that this run filled by writing the
 	// key Scratch to the etcd.
 	Skipped int64 `json:"skipped"`
+	// CaughtUp is set from the time the etcd is less than quietPeriod behind kvd. Under steady
+	// writes, Reached may never equal Current.
+	CaughtUp bool `json:"-"`
 }
 
 // DivergedError means that the etcd's history differs from kvd's.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
@@ -20,6 +21,8 @@ import (
 // send writes the queued revisions to the etcd, until ctx ends or an error occurs.
 func (c *replicator) send(ctx context.Context) error {
 	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
+	// goal is kvd's revision at the time goalTime.
+	goal, goalTime, caughtUp := int64(0), time.Time{}, false
 	for {
 		some, err := c.queue.take(ctx, steps, c.MaxTxnOps)
 		if err != nil {
@@ -40,8 +43,17 @@ func (c *replicator) send(ctx context.Context) error {
 		}
 		c.queue.done(some)
 		reached := c.reached.Load()
+		for reached >= goal && !caughtUp {
+			if caughtUp = time.Since(goalTime) < quietPeriod; caughtUp {
+				break
+			}
+			goalTime = time.Now()
+			if goal, err = c.from.Revision(ctx); err != nil {
+				return err
+			}
+		}
 		if c.OnProgress != nil {
-			c.OnProgress(RollbackProgress{Reached: reached, Current: max(c.current.Load(), reached), Skipped: c.skipped})
+			c.OnProgress(RollbackProgress{Reached: reached, Current: max(c.current.Load(), reached), Skipped: c.skipped, CaughtUp: caughtUp})
 		}
 		if err := c.leases.Reached(ctx, reached); err != nil {
 			return err

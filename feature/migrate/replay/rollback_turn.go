@@ -46,7 +46,7 @@ func Turn(ctx context.Context, cfg RollbackConfig) (revision int64, err error) {
 	caught := make(chan struct{}, 1)
 	tell := cfg.OnProgress
 	c.OnProgress = func(p RollbackProgress) {
-		if p.Reached >= p.Current {
+		if p.CaughtUp {
 			syncutil.Wake(caught)
 		}
 		if tell != nil {
