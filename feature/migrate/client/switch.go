@@ -23,9 +23,10 @@ import (
 )
 
 const (
-	// near is the maximum lag of the standby, in revisions, at which a cutover proceeds to block
-	// the source's writes.
+	// A cutover blocks the source's writes once the standby is at most near revisions behind a
+	// revision that the source had within the last nearTime.
 	near         = 2000
+	nearTime     = time.Second
 	pollInterval = 50 * time.Millisecond
 )
 
@@ -191,21 +192,21 @@ func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Dur
 }
 
 // approach waits until the standby has the source's users and leases, and has almost caught up with
-// the source. The constant "near" is the allowed lag in revisions.
+// the source.
 func (c *Replicator) approach(ctx context.Context) error {
-	var reached int64
+	goal, read := int64(0), time.Time{}
 	return c.await(ctx, func(now *kvdpb.StandbyStatus) bool {
 		if !c.connected.Load() {
 			return false
 		}
-		if now.Reached < reached-near || reached == 0 {
+		if time.Since(read) > nearTime {
 			revision, err := c.cfg.Source.Revision(ctx)
 			if err != nil {
 				return false
 			}
-			reached = revision
+			goal, read = revision, time.Now()
 		}
-		return !now.Copying && now.Standby.GetSession() == c.feeding() && now.Reached >= reached-near
+		return !now.Copying && now.Standby.GetSession() == c.feeding() && now.Reached >= goal-near
 	})
 }
 
