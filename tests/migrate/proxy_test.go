@@ -29,6 +29,7 @@ import (
 	"github.com/kvd-io/kvd/feature/migrate/proxy"
 	"github.com/kvd-io/kvd/feature/migrate/source"
 	"github.com/kvd-io/kvd/internal/testutil"
+	"github.com/kvd-io/kvd/internal/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
 )
@@ -84,10 +85,13 @@ func report(t *testing.T, url string) (r proxy.Report) {
 // traffic runs clients that read and write shared keys, and records their history.
 type traffic struct {
 	recorder *history.Recorder
-	// seed determines the clients' requests. pace is the least delay between a client's requests; 0
-	// means a few milliseconds.
-	seed      uint64
-	pace      time.Duration
+	// seed determines the clients' requests. pace is the delay between a client's requests; 0 means
+	// a few milliseconds.
+	seed uint64
+	pace time.Duration
+	// replayed is set while a rollback has to outpace the clients. They then pause in proportion to
+	// their latency, because a slow machine slows the rollback too.
+	replayed  atomic.Bool
 	responded atomic.Int64
 	failed    sync.Map
 	// lost is the time when a member was last killed. excused counts the writes that failed because
@@ -141,9 +145,9 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 			began := time.Now()
 			_, err := tr.recorder.Do(ctx, kv, id, name, req)
 			cancel()
-			// A rollback has to replay writes faster than the clients make them. On a slow machine it
-			// slows down, so the clients must too.
-			pace.Reset(max(tr.pace, 5*time.Millisecond, min(3*time.Since(began), 500*time.Millisecond)))
+			if tr.replayed.Load() {
+				timeutil.Sleep(context.Background(), min(3*time.Since(began), 500*time.Millisecond))
+			}
 			tr.note(fmt.Sprintf("client %d, request %d", id, n), req, err)
 			tr.responded.Add(1)
 		}
@@ -213,6 +217,7 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	// Roll back to the etcd, whose leases expired while it was fenced. The replication back to the
 	// etcd is killed once. A proxy that starts during that replication must not route to the etcd
 	// yet.
+	tr.replayed.Store(true)
 	feeding, err := cluster.StartProcess(cluster.ProcessOptions{
 		Path: binaries.kvctl,
 		Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--clients-moved", "--force", "--to", strings.Join(old.Endpoints(), ",")},
@@ -233,6 +238,7 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	for _, url := range urls {
 		waitFor(ctx, t, "the proxies turn back", func() bool { return report(t, url).Side == "from" })
 	}
+	tr.replayed.Store(false)
 	t.Logf("the way back took %v: %s", time.Since(began).Round(time.Millisecond), out)
 	working("clients go on at the old side", 300)
 	close(tr.stop)

@@ -269,6 +269,7 @@ func wholeWay(t *testing.T, tenant string) {
 			return err == nil && has.Header.Revision >= now.Header.Revision
 		})
 	}
+	w.tr.replayed.Store(true)
 	kill = w.tool(back())
 	fed()
 	kill()
@@ -281,6 +282,7 @@ func wholeWay(t *testing.T, tenant string) {
 	require.Contains(t, m.run("status"), " migrate back keeps it in sync")
 	out, err := back("--switch").CombinedOutput()
 	require.NoError(t, err, "%s", out)
+	w.tr.replayed.Store(false)
 	w.turned("from")
 	told(string(out))
 	require.Contains(t, m.run("status"), "returned: an etcd has taken the cluster's place again")

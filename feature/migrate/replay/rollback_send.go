@@ -21,8 +21,11 @@ import (
 // send writes the queued revisions to the etcd, until ctx ends or an error occurs.
 func (c *replicator) send(ctx context.Context) error {
 	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
-	// goal is kvd's revision at the time goalTime.
-	goal, goalTime, caughtUp := int64(0), time.Time{}, false
+	began, first, caughtUp := time.Now(), c.reached.Load(), false
+	goal, err := c.from.Revision(ctx)
+	if err != nil {
+		return err
+	}
 	for {
 		some, err := c.queue.take(ctx, steps, c.MaxTxnOps)
 		if err != nil {
@@ -43,14 +46,12 @@ func (c *replicator) send(ctx context.Context) error {
 		}
 		c.queue.done(some)
 		reached := c.reached.Load()
-		for reached >= goal && !caughtUp {
-			if caughtUp = time.Since(goalTime) < quietPeriod; caughtUp {
-				break
-			}
-			goalTime = time.Now()
+		if reached >= goal && !caughtUp {
 			if goal, err = c.from.Revision(ctx); err != nil {
 				return err
 			}
+			rest, replayed := float64(goal-reached), float64(reached-first)
+			caughtUp = rest*time.Since(began).Seconds() <= replayed*quietPeriod.Seconds()
 		}
 		if c.OnProgress != nil {
 			c.OnProgress(RollbackProgress{Reached: reached, Current: max(c.current.Load(), reached), Skipped: c.skipped, CaughtUp: caughtUp})
