@@ -153,16 +153,14 @@ func (w *way) elect(id int, url string) (*concurrency.Election, <-chan error) {
 
 // A stock etcd is migrated to kvd and back while members and kvctl processes crash, network links
 // fail and history is compacted. Clients keep working through proxies, and see a history that is
-// consistent with a single cluster.
+// consistent with a single cluster. This test and the next keep two cores busy, so they run alone.
 func TestMigrationAndRollbackSurviveFaults(t *testing.T) {
-	t.Parallel()
 	wholeWay(t, "")
 }
 
 // The migration's destination is a tenant. The proxies reach the tenant at its own port, and kvctl
 // reaches it through the host cluster.
 func TestMigrationAndRollbackSurviveFaultsWithTenantDestination(t *testing.T) {
-	t.Parallel()
 	wholeWay(t, "team")
 }
 
