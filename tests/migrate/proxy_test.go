@@ -288,8 +288,7 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	require.ErrorIs(t, rpctypes.Error(err), rpctypes.ErrCorrupt, "nobody writes to the side that was left")
 }
 
-// The proxy works with TLS on both sides and with authentication, and resumes a watch whose member
-// is killed.
+// The proxy works with TLS on both sides and with authentication, also while a member is down.
 func TestProxyWithTLSAndAuthKeepsServingWhenMembersAreKilled(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -329,8 +328,11 @@ func TestProxyWithTLSAndAuthKeepsServingWhenMembersAreKilled(t *testing.T) {
 		require.NoError(t, m.WaitReady(ctx))
 	}
 	// A restarted etcd forgets its simple tokens and ends the watches that use them, so start this
-	// watch when all members are up.
-	client.Watch(ctx, "key")
+	// watch when all members are up. A member also rejects a token until it has applied the login.
+	waitFor(ctx, t, "etcd accepts the watch", func() bool {
+		resp := <-client.Watch(ctx, "key", clientv3.WithCreatedNotify())
+		return resp.Created && resp.Err() == nil
+	})
 	waitFor(ctx, t, "the proxy shows the client with its certificate and its watch", func() bool {
 		resp, err := pages.Get(url + "/proxy?format=json")
 		require.NoError(t, err)
