@@ -24,6 +24,8 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 
 	short, err := client.Grant(ctx, 2)
 	require.NoError(t, err)
+	renewer := connect(t, c.Endpoints()...) // the lease must expire only behind the fence
+	must(renewer.KeepAlive(ctx, short.ID))
 	long, err := client.Grant(ctx, 600)
 	require.NoError(t, err)
 	_, err = client.Put(ctx, "short", "1", clientv3.WithLease(short.ID))
@@ -53,6 +55,7 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 	waitFor(ctx, t, "the writers write", func() bool { mu.Lock(); defer mu.Unlock(); return answered > 100 })
 	held, err := anyOwner().Raise(ctx, client)
 	require.NoError(t, err)
+	require.NoError(t, renewer.Lease.Close())
 	writers.Wait()
 	require.GreaterOrEqual(t, held.Revision, answered)
 	t.Logf("the last revision is %d, the last answer had %d", held.Revision, answered)

@@ -99,6 +99,15 @@ func connect(t testing.TB, endpoints ...string) *clientv3.Client {
 	return client
 }
 
+// awaitMembers waits until each member has a leader, and has applied all acknowledged requests.
+func awaitMembers(ctx context.Context, t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	for _, endpoint := range c.Endpoints() {
+		member := connect(t, endpoint)
+		waitFor(ctx, t, "each member serves a linearizable read", func() bool { return last(member.Get(ctx, "x")) == nil })
+	}
+}
+
 // waitFor waits until a condition holds, and fails the test if ctx ends first.
 func waitFor(ctx context.Context, t testing.TB, what string, holds func() bool) {
 	t.Helper()

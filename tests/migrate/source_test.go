@@ -191,6 +191,7 @@ func TestSourceReaderGetsAllKeysAndEventsDespiteFaults(t *testing.T) {
 			before = f.reached.Load()
 			waitFor(ctx, t, "the source is followed by another line", func() bool { return f.reached.Load() > before })
 			links[2].Mend()
+			awaitMembers(ctx, t, c)
 			_, err = writes.Delete(ctx, "many/", clientv3.WithPrefix())
 			require.NoError(t, err)
 			require.Positive(t, stop())
@@ -218,6 +219,7 @@ func TestSourceReaderGetsAllKeysAndEventsDespiteFaults(t *testing.T) {
 			// Both reads and watches report compacted history.
 			_, err = writes.Compact(ctx, last.Revision)
 			require.NoError(t, err)
+			awaitMembers(ctx, t, c)
 			var compacted *source.CompactedError
 			require.ErrorAs(t, src.Keys(ctx, state.Revision, nil, func([]*mvccpb.KeyValue) error { return nil }), &compacted)
 			require.ErrorAs(t, src.Follow(ctx, state.Revision, func(context.Context, *source.Batch) error { return nil }), &compacted)

@@ -128,13 +128,7 @@ func takesPlace(t *testing.T) {
 	require.NoError(t, old.Members[0].Start())
 	// The standby may only have caught up with earlier writes, while the source still elects a new
 	// leader. etcd loses a write that it forwards to the old one.
-	for _, endpoint := range old.Endpoints() {
-		member := connect(t, endpoint)
-		waitFor(ctx, t, "each member of the source has a leader", func() bool {
-			_, err := member.Get(ctx, "x")
-			return err == nil
-		})
-	}
+	awaitMembers(ctx, t, old)
 
 	// Stop the replicator, and compact the source's next revisions before starting a new
 	// replicator. The source then has no delete events for the keys that were deleted in between.
