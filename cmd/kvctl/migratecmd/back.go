@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -60,7 +61,7 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 					return err
 				}
 			}
-			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global)}
+			reporter := &backReporter{moveReporter: newMoveReporter(cmd, global), waited: time.Now()}
 			settings.From, settings.To, settings.OnProgress, settings.OnTrouble = kvd, etcd, reporter.tell, reporter.trouble
 			if pair, err := tls.LoadX509KeyPair(to.cert, to.key); err == nil {
 				settings.CertUser = pair.Leaf.Subject.CommonName
@@ -122,6 +123,8 @@ func abandonAdvice(state fence.State, err error) string {
 type backReporter struct {
 	*moveReporter
 	caught bool
+	// waited is when the command started, or last said that the etcd is behind.
+	waited time.Time
 }
 
 func (t *backReporter) tell(p replay.RollbackProgress) {
@@ -129,6 +132,10 @@ func (t *backReporter) tell(p replay.RollbackProgress) {
 	if !t.caught && p.CaughtUp {
 		t.caught = true
 		t.say("The etcd has caught up to revision %d.", p.Reached)
+	}
+	if !t.caught && time.Since(t.waited) > 15*time.Second {
+		t.waited = time.Now()
+		t.say("The etcd is %d revisions behind. If that number does not fall, reduce the writes to kvd.", p.Current-p.Reached)
 	}
 	t.writeProgress(p, false)
 }

@@ -104,8 +104,8 @@ type RollbackProgress struct {
 	// Skipped counts the revision numbers that kvd skipped, and that this run filled by writing the
 	// key Scratch to the etcd.
 	Skipped int64 `json:"skipped"`
-	// CaughtUp is set once the initial backlog is replayed, and the rest would take less than
-	// quietPeriod at the rate so far. Under steady writes, Reached may never equal Current.
+	// CaughtUp is set once the etcd is close enough for a cutover (fitsPause). Under steady writes,
+	// Reached may never equal Current.
 	CaughtUp bool `json:"-"`
 }
 

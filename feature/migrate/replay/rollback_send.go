@@ -21,6 +21,7 @@ import (
 // send writes the queued revisions to the etcd, until ctx ends or an error occurs.
 func (c *replicator) send(ctx context.Context) error {
 	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
+	// The etcd catches up in rounds. Each replays from first to goal, kvd's revision when it began.
 	began, first, caughtUp := time.Now(), c.reached.Load(), false
 	goal, err := c.from.Revision(ctx)
 	if err != nil {
@@ -50,8 +51,8 @@ func (c *replicator) send(ctx context.Context) error {
 			if goal, err = c.from.Revision(ctx); err != nil {
 				return err
 			}
-			rest, replayed := float64(goal-reached), float64(reached-first)
-			caughtUp = rest*time.Since(began).Seconds() <= replayed*quietPeriod.Seconds()
+			caughtUp = fitsPause(goal-reached, reached-first, time.Since(began))
+			began, first = time.Now(), reached
 		}
 		if c.OnProgress != nil {
 			c.OnProgress(RollbackProgress{Reached: reached, Current: max(c.current.Load(), reached), Skipped: c.skipped, CaughtUp: caughtUp})

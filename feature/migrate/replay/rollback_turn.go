@@ -17,6 +17,12 @@ import (
 // afterward.
 const quietPeriod = 8 * time.Second
 
+// fitsPause reports whether the revisions that arrived during a round of replay should take less
+// than quietPeriod. The round must have been short, because they may be larger than its own.
+func fitsPause(arrived, replayed int64, took time.Duration) bool {
+	return arrived == 0 || took < quietPeriod/2 && arrived <= 2*replayed
+}
+
 // ErrClosed means that a rollback failed and left kvd fenced. Calling Turn again finishes it.
 var ErrClosed = errors.New("the rollback was interrupted, and kvd stays fenced")
 
