@@ -2,7 +2,6 @@ package healthcmd
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -47,26 +46,12 @@ WatchesResponse.`,
 			if err := cli.CheckLimit(limit); err != nil {
 				return err
 			}
-			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
-				if watches {
-					resp, err := admin.Watches(ctx, &kvdpb.WatchesRequest{Limit: uint32(limit)})
-					if err != nil {
-						return err
-					}
-					if asJSON {
-						return output.WriteJSON(cmd.OutOrStdout(), resp)
-					}
-					return showWatches(cmd.OutOrStdout(), resp)
-				}
-				resp, err := admin.Requests(ctx, &kvdpb.RequestsRequest{Limit: uint32(limit)})
-				if err != nil {
-					return err
-				}
-				if asJSON {
-					return output.WriteJSON(cmd.OutOrStdout(), resp)
-				}
-				return showSlow(cmd.OutOrStdout(), resp)
-			})
+			if watches {
+				req := &kvdpb.WatchesRequest{Limit: uint32(limit)}
+				return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Watches, req, showWatches)
+			}
+			req := &kvdpb.RequestsRequest{Limit: uint32(limit)}
+			return cli.CallAdmin(cmd, global, kvdpb.ShardAdminClient.Requests, req, showSlow)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of rows")
