@@ -145,11 +145,11 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 			began := time.Now()
 			_, err := tr.recorder.Do(ctx, kv, id, name, req)
 			cancel()
+			tr.note(fmt.Sprintf("client %d, request %d", id, n), req, err)
+			tr.responded.Add(1)
 			if tr.replayed.Load() {
 				timeutil.Sleep(context.Background(), min(3*time.Since(began), 500*time.Millisecond))
 			}
-			tr.note(fmt.Sprintf("client %d, request %d", id, n), req, err)
-			tr.responded.Add(1)
 		}
 	})
 }

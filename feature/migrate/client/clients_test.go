@@ -40,17 +40,23 @@ func (s *oneLease) LeaseLeases(context.Context, *pb.LeaseLeasesRequest) (*pb.Lea
 	return &pb.LeaseLeasesResponse{Header: &pb.ResponseHeader{ClusterId: 1}, Leases: []*pb.LeaseStatus{{ID: s.id}}}, nil
 }
 
-func TestClientThatAppearsBeforeTheFenceIsNoticed(t *testing.T) {
+// replicatorOf runs server until the test ends, and returns a Replicator that uses it as both the
+// source and the standby.
+func replicatorOf(t *testing.T, server *grpc.Server) *Replicator {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(server.Stop)
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{listener.Addr().String()}})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	return &Replicator{cfg: Config{Source: source.Open(source.Config{Client: client})}, conn: client.ActiveConnection()}
+}
+
+func TestClientThatAppearsBeforeTheFenceIsNoticed(t *testing.T) {
 	server := grpc.NewServer()
 	pb.RegisterLeaseServer(server, &oneLease{id: fence.ProxyLease(7)})
-	go func() { _ = server.Serve(listener) }()
-	defer server.Stop()
-	from, err := clientv3.New(clientv3.Config{Endpoints: []string{listener.Addr().String()}})
-	require.NoError(t, err)
-	defer from.Close()
-	c := &Replicator{cfg: Config{Source: source.Open(source.Config{Client: from})}}
+	c := replicatorOf(t, server)
 
 	require.NoError(t, c.checkStillIdle(t.Context(), 7, 5, 5), "the lease of this standby's proxy is no client")
 	require.ErrorIs(t, c.checkStillIdle(t.Context(), 7, 5, 6), ErrClients, "a write")

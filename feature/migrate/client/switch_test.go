@@ -2,17 +2,14 @@ package client
 
 import (
 	"context"
-	"net"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/feature/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -34,17 +31,10 @@ func (p *busyPair) Status(context.Context, *kvdpb.StandbyStatusRequest) (*kvdpb.
 }
 
 func approachWithLag(t *testing.T, behind int64, timeout time.Duration) error {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
 	server, pair := grpc.NewServer(), &busyPair{behind: behind}
 	pb.RegisterKVServer(server, pair)
 	kvdpb.RegisterStandbyAdminServer(server, pair)
-	go func() { _ = server.Serve(listener) }()
-	defer server.Stop()
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{listener.Addr().String()}})
-	require.NoError(t, err)
-	defer client.Close()
-	c := &Replicator{cfg: Config{Source: source.Open(source.Config{Client: client})}, conn: client.ActiveConnection()}
+	c := replicatorOf(t, server)
 	c.connected.Store(true)
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
